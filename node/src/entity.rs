@@ -14,6 +14,7 @@
 
 mod catalog;
 mod collection;
+mod delete_hook;
 mod deleter;
 mod durable;
 mod entities;

@@ -28,8 +28,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 ///
 /// A deletion applies to **every durable module** in the application. It removes the entities along with their index
 /// entries, collections, reminders and cached responses, and the events and one-way calls that they have sent but that
-/// have not been delivered. To have those delivered, use [`PrefixDeleter::delete_keeping_calls`]. A deletion runs in the
-/// background, and continues after moves and crashes.
+/// have not been delivered. To have those delivered, use [`PrefixDeleter::delete_keeping_calls`]. To send further calls,
+/// such as refunds, use [`Module::on_delete`](crate::Module::on_delete). A deletion runs in the background, and continues
+/// after moves and crashes.
 ///
 /// Within about a second, the prefix is *blocked*: calls to its keys fail with `NOT_FOUND`, and events and one-way calls
 /// for them are dropped. Nothing that was already under way can therefore bring an entity back. The prefix stays blocked

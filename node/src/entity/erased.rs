@@ -69,13 +69,18 @@ impl BoxedEntity {
     }
 
     #[inline]
+    pub(super) fn as_any_mut(&mut self) -> &mut dyn Any {
+        &mut *self.0
+    }
+
+    #[inline]
     pub(super) fn downcast_ref<T: 'static>(&self) -> &Entity<T> {
         self.as_any().downcast_ref().expect(TYPE_MATCHES)
     }
 
     #[inline]
     pub(super) fn downcast_mut<T: 'static>(&mut self) -> &mut Entity<T> {
-        (&mut *self.0 as &mut dyn Any).downcast_mut().expect(TYPE_MATCHES)
+        self.as_any_mut().downcast_mut().expect(TYPE_MATCHES)
     }
 
     /// Returns a copy of the entity for a transaction to modify.

@@ -1,7 +1,8 @@
 //! Runtime state for the entities of a module instance: the table, its backing storage and the maintenance tasks.
 
 use std::{
-    sync::{Arc, atomic::Ordering::Relaxed},
+    any::Any,
+    sync::{Arc, OnceLock, Weak, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -43,6 +44,8 @@ pub(super) struct EntityRuntime {
     pub(super) memory: Arc<NodeMemory>,
     pub(super) idle: Option<Duration>,
     pub(super) max_wait: Duration,
+    /// The `KeyedParts` that own this runtime, if the entities have methods.
+    pub(super) service: OnceLock<Weak<dyn Any + Send + Sync>>,
     /// Lock that prevents concurrent eviction passes.
     pub(super) evicting: Mutex<()>,
 }
@@ -148,6 +151,9 @@ impl EntityRuntime {
             .storage
             .as_ref()
             .ok_or("durable modules require a store, but none is configured on this node; set `store.url`")?;
+        for hook in &storage.model.delete_hooks {
+            self.service_of(hook)?;
+        }
         let has_unsaved = self.table.cells().iter().any(|cell| cell.is_unsaved.load(Relaxed));
         storage.activate(has_unsaved).await?;
         // Drop the cache, since another owner may have modified these entities in the meantime.

@@ -25,7 +25,7 @@ use crate::{
     machine::disk,
     module::{
         Module,
-        data::{CollectionDefinition, IndexDefinition},
+        data::{CollectionDefinition, DeleteHook, IndexDefinition},
     },
     store::{
         engine::StoreError,
@@ -58,6 +58,7 @@ pub(crate) struct EntityModel {
     /// The key index, followed by `indexes`.
     pub(super) declared: Vec<DeclaredIndex>,
     pub(super) collections: Vec<CollectionDefinition>,
+    pub(super) delete_hooks: Vec<DeleteHook>,
     hub: OnceLock<Arc<BroadcastHub>>,
     /// The live queries that have watchers on this node.
     pub(super) live_queries: Mutex<HashMap<Vec<u8>, Weak<dyn Any + Send + Sync>>>,
@@ -93,6 +94,7 @@ impl EntityModel {
             indexes: module.data.indexes.clone(),
             declared,
             collections: module.data.collections.clone(),
+            delete_hooks: module.data.delete_hooks.clone(),
             hub: OnceLock::new(),
             live_queries: Mutex::default(),
             sweeps: Semaphore::new(1),

@@ -10,7 +10,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use futures_util::{FutureExt as _, future::try_join_all};
+use futures_util::{FutureExt as _, future::join_all};
 use outpost_proto::shard::{HashRange, Key};
 use tokio::time::{Instant, sleep};
 
@@ -21,7 +21,6 @@ use super::{
 };
 use crate::{
     BoxError,
-    context::error::CallError,
     store::{
         index_stamps::KEY_INDEX,
         tombstones::{Deletion, PendingCalls, covered_hashes},
@@ -89,7 +88,7 @@ impl EntityRuntime {
                 return Ok(());
             }
             self.delete_entities(storage, &deletion.prefix).await?;
-            if deletion.calls == PendingCalls::Discard {
+            if deletion.calls == PendingCalls::Discard && storage.model.delete_hooks.is_empty() {
                 self.discard_calls(storage, deletion).await?;
             }
             storage.rows.confirm_deletion(deletion, range).await?;
@@ -124,8 +123,12 @@ impl EntityRuntime {
         // entities might not be in the store yet.
         let mut keys: Vec<Key> = self.table.cells().iter().map(|cell| cell.key.clone()).collect();
         keys.retain(|key| key.as_bytes().starts_with(prefix));
+        // An entity whose hook fails must not keep the others from being deleted.
+        let mut result = Ok(());
         for chunk in keys.chunks(PAGE) {
-            self.delete_all(storage, chunk).await?;
+            self.check_store()?;
+            let deleted = self.delete_all(storage, chunk).await;
+            result = result.and(deleted);
         }
         storage.rows.settle().await?;
         let database = &storage.rows.node.database;
@@ -133,31 +136,39 @@ impl EntityRuntime {
         let mut after = None;
         loop {
             let keys = database.keys_with_prefix(&storage.model.module, range, prefix, after.as_ref(), PAGE).await?;
-            let Some(last) = keys.last() else { return Ok(()) };
+            let Some(last) = keys.last() else { return result };
             after = Some(last.clone());
-            self.delete_all(storage, &keys).await?;
+            let deleted = self.delete_all(storage, &keys).await;
+            result = result.and(deleted);
         }
     }
 
-    async fn delete_all(&self, storage: &EntityStorage, keys: &[Key]) -> Result<(), CallError> {
+    async fn delete_all(&self, storage: &EntityStorage, keys: &[Key]) -> Result<(), BoxError> {
         let mut deletes = Vec::with_capacity(keys.len());
         for key in keys {
             deletes.push(self.delete_one(storage, key).boxed());
         }
-        let deleted = try_join_all(deletes).await;
+        let deleted = join_all(deletes).await;
         // No method ran, so the application's own watchers have not been notified.
         storage.model.hub().invalidate();
-        deleted.map(drop)
+        deleted.into_iter().collect()
     }
 
-    async fn delete_one(&self, storage: &EntityStorage, key: &Key) -> Result<(), CallError> {
+    async fn delete_one(&self, storage: &EntityStorage, key: &Key) -> Result<(), BoxError> {
         let cell = self.open_cell(key.clone()).await?;
-        let locked = self.lock(&cell).await?;
+        let mut locked = self.lock(&cell).await?;
         // The prefix may have been released while this shard was working from an outdated copy.
         if !storage.rows.is_deleted(key) {
             return Ok(());
         }
-        let transaction = EntityTransaction::replace(self, &cell, locked, self.table.codec.empty(key.clone())).await?;
-        transaction.commit(DedupeRecords::default(), Vec::new()).await
+        let mut deleted = self.table.codec.empty(key.clone());
+        if !storage.model.delete_hooks.is_empty() {
+            // Unload the entity first, so that calls cannot read it if a hook fails.
+            *locked = None;
+            deleted.send(self.run_delete_hooks(storage, key).await?);
+        }
+        let mut transaction = EntityTransaction::replace(self, &cell, locked, deleted).await?;
+        transaction.is_purge = true;
+        Ok(transaction.commit(DedupeRecords::default(), Vec::new()).await?)
     }
 }

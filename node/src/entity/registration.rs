@@ -94,7 +94,7 @@ impl Module {
     /// ```
     pub fn entities<C, P, H, T>(name: &str, constructor: C) -> Self
     where
-        C: Constructor<P>,
+        C: Constructor<P, Output: Send + Sync + 'static>,
         P: Parameters<FactoryInputs> + Send + 'static,
         T: EntityState,
         GeneratedServers: EntityServer<H, C::Output, State = T>,

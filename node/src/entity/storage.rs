@@ -165,6 +165,16 @@ impl EntityStorage {
         max_wait: Duration,
     ) -> Result<BoxedEntity, CallError> {
         self.check_not_deleted(key).await?;
+        self.load_even_if_deleted(key, codec, max_wait).await
+    }
+
+    /// Loads an entity like [`EntityStorage::load`], regardless of whether its prefix is being deleted.
+    pub(super) async fn load_even_if_deleted(
+        &self,
+        key: &Key,
+        codec: &dyn StateCodec,
+        max_wait: Duration,
+    ) -> Result<BoxedEntity, CallError> {
         let mut entity = match self.load_row(key, max_wait).await? {
             Some(row) => self.decode(key, &row, codec)?,
             None => codec.empty(key.clone()),

@@ -56,6 +56,8 @@ pub(super) struct EntityTransaction<'a> {
     locked: EntityWriteGuard<'a>,
     /// Working copy of the entity that the method modifies.
     pub(super) entity: BoxedEntity,
+    /// Whether this transaction removes an entity of a deleted prefix. No other one may send calls on its behalf.
+    pub(super) is_purge: bool,
 }
 
 impl<'a> EntityTransaction<'a> {
@@ -63,7 +65,7 @@ impl<'a> EntityTransaction<'a> {
     #[inline]
     pub(super) fn begin(entities: &'a EntityRuntime, cell: &'a EntityCell, locked: EntityWriteGuard<'a>) -> Self {
         let entity = locked.as_ref().expect("the entity must be loaded before starting a transaction").working_copy();
-        Self { entities, cell, locked, entity }
+        Self { entities, cell, locked, entity, is_purge: false }
     }
 
     /// Starts a transaction that overwrites an entity, including its collections. The existing entity does not need to
@@ -85,7 +87,7 @@ impl<'a> EntityTransaction<'a> {
             entity.discard_stored_rows();
         }
         entity.is_changed = true;
-        Ok(Self { entities, cell, locked, entity })
+        Ok(Self { entities, cell, locked, entity, is_purge: false })
     }
 
     /// Commits the transaction and sends its broadcasts.
@@ -162,7 +164,7 @@ impl<'a> EntityTransaction<'a> {
     ) -> Result<bool, CallError> {
         let EntityRuntime { table, context, .. } = self.entities;
         let sent = self.entity.take_sent();
-        if self.entity.exists || !sent.is_empty() {
+        if self.entity.exists || (!sent.is_empty() && !self.is_purge) {
             storage.check_not_deleted(&self.cell.key).await?;
         }
         let mut prepared = match storage.prepare(&mut self.entity, self.locked.as_ref(), &*table.codec) {
@@ -173,7 +175,7 @@ impl<'a> EntityTransaction<'a> {
                 return Err(error);
             }
         };
-        let Self { entities, cell, mut locked, entity } = self;
+        let Self { entities, cell, mut locked, entity, .. } = self;
         prepared.change.response = dedupe_records.response;
         prepared.change.taken = dedupe_records.taken;
 

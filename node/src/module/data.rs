@@ -7,6 +7,7 @@ use std::{
 };
 
 use outpost_placement::StateSchema;
+use tonic::Status;
 
 use crate::{BoxError, store::batch::RowValue};
 
@@ -59,11 +60,26 @@ pub(crate) struct CollectionDefinition {
 
 debug_fields!(CollectionDefinition { name, position });
 
-/// The options of a module that concern queries.
+/// Calls a method of a service with an `Entity<T>`. This runs module code, which may panic.
+type DeleteFunction = Arc<dyn Fn(&dyn Any, &mut dyn Any) -> Result<(), Status> + Send + Sync>;
+
+#[derive(Clone)]
+pub(crate) struct DeleteHook {
+    pub(crate) state_type: StateType,
+    /// The type that `run` expects as its first argument.
+    pub(crate) service_type: TypeId,
+    pub(crate) service_name: &'static str,
+    pub(crate) run: DeleteFunction,
+}
+
+debug_fields!(DeleteHook { service_name });
+
+/// The options of a module that concern queries and prefix deletions.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DataOptions {
     pub(crate) indexes: Vec<IndexDefinition>,
     pub(crate) collections: Vec<CollectionDefinition>,
+    pub(crate) delete_hooks: Vec<DeleteHook>,
     /// Names of the other modules that may query this module's entities.
     pub(crate) readers: Vec<String>,
     /// The state type of each `Queries` parameter of the factory.
@@ -91,6 +107,11 @@ impl DataOptions {
                 continue;
             };
             errors.push((option, problem));
+        }
+        for DeleteHook { state_type, .. } in &self.delete_hooks {
+            if stored != Some(state_type.id) {
+                errors.push(("on_delete", format!("the hook requires durable entities of type `{}`", state_type.name)));
+            }
         }
         if stored.is_none() && !self.readers.is_empty() {
             errors.push(("readable_by", "only a module with durable entities can be queried".to_owned()));

@@ -4,12 +4,16 @@
 //! request ─▶ pending ─ every shard has removed its entities ─▶ done ─ release ─▶ released
 //! ```
 
-use outpost_proto::{id::Timestamp, shard::HashRange};
+use outpost_proto::{
+    id::Timestamp,
+    shard::{AsKey as _, HashRange, Key},
+};
 
 use super::{
     batch::FencingToken,
     database::{LimitedDelete, StoreDatabase, limited_delete},
     engine::{StoreError, StoreValue, sql_time},
+    entry::{DEADLINE_STREAM_LEN, EntryId, REPLY_LANE},
     index_stamps::KEY_INDEX_DEFINITION,
     range_read::prefix_end,
     tombstones::{Deletion, DeletionState, PendingCalls},
@@ -148,6 +152,21 @@ impl StoreDatabase {
             vec![module.as_str().into(), prefix[..].into(), end[..].into(), until.into(), (CHUNK as i64).into()];
         while self.delete(DISCARD, values.clone()).await? > 0 {}
         Ok(())
+    }
+
+    /// Returns the latest deadline among the unfinished calls that an entity has sent.
+    pub(crate) async fn last_deadline(&self, module: &str, key: &Key) -> Result<Option<Timestamp>, StoreError> {
+        const READ: &str = "SELECT stream FROM outpost_outbox WHERE module = $1 AND hash = $2 AND key = $3 \
+                            AND receiver <> $4 AND length(stream) = $5 ORDER BY stream DESC LIMIT 1";
+        let values = vec![
+            module.into(),
+            i64::from(key.key_hash()).into(),
+            key.as_bytes().into(),
+            REPLY_LANE.into(),
+            (DEADLINE_STREAM_LEN as i64).into(),
+        ];
+        let Some(mut row) = self.query(READ, values).await?.pop() else { return Ok(None) };
+        Ok(EntryId { stream: row.bytes(), ..EntryId::default() }.deadline())
     }
 
     /// Deletes the outbox entries that entities with the deleted prefix have sent. Returns their number.

@@ -6,6 +6,9 @@ on_both_engines!(
     prefix_is_deleted_in_every_module_until_it_is_released,
     deletion_covers_modules_that_are_added_later_or_return_after_a_rollback,
     deletion_can_keep_undelivered_calls,
+    hook_sends_its_calls_once_and_after_pending_deadlines,
+    #[ignore = "slow"]
+    failing_hook_is_reported_and_retried_after_a_crash,
     #[ignore = "slow"]
     deletion_continues_after_a_crash,
 );
@@ -173,6 +176,51 @@ async fn deletion_can_keep_undelivered_calls(engine: Engine) {
     wait_for_count(&engine, "outpost_outbox", 0).await;
     let keys: Vec<String> = queries.keys("").await.unwrap().items.iter().map(|(key, _)| key.to_string()).collect();
     assert_eq!(keys, ["from-kept/1"]);
+}
+
+async fn receipts(queries: &Queries<Card>) -> Vec<String> {
+    lines(queries, "receipts").await.into_iter().map(|(_, text)| text).collect()
+}
+
+async fn hook_sends_its_calls_once_and_after_pending_deadlines(engine: Engine) {
+    let (cluster, cards, rig) = start_cards(engine.nodes(1), fixture::with_delete_hook).await;
+    let Reader { queries, deleter, .. } = rig.reader("n1").await;
+    cards.edit("acme/idle", &[Op::Visit]).await.unwrap();
+    cards.set("acme/busy", &Card { note: "twice".to_owned(), ..Card::default() }).await.unwrap();
+    cards.edit("acme/busy", &[Op::SendLater("receipts".to_owned(), vec![push("step")])]).await.unwrap();
+    cards.get("acme/only-read").await.unwrap();
+    cards.edit("other/1", &[Op::Visit]).await.unwrap();
+
+    deleter.delete("acme/").await.unwrap();
+    cluster.wait_deleted().await;
+    assert_eq!(queries.keys("acme/").await.unwrap().items, []);
+    wait_for_count(&engine, "outpost_outbox", 3).await;
+    for pending in [2, 1, 0] {
+        cluster.advance(Duration::from_secs(3600)).await;
+        wait_for_count(&engine, "outpost_outbox", pending).await;
+    }
+    assert_eq!(receipts(&queries).await, ["acme/idle", "step", "acme/busy", "acme/busy"]);
+}
+
+async fn failing_hook_is_reported_and_retried_after_a_crash(engine: Engine) {
+    let (mut cluster, cards, rig) = start_cards(engine.nodes(2), fixture::with_delete_hook).await;
+    let Reader { queries, deleter, .. } = rig.reader("n1").await;
+    cluster.move_module("cards", "n2").await;
+    let model = fill(&cards, "acme/", 90).await;
+    cards.set("acme/0", &Card { note: "stuck".to_owned(), ..Card::default() }).await.unwrap();
+
+    deleter.delete("acme/").await.unwrap();
+    shown_for(&cluster, "cards", "`on_delete` panicked for \"acme/0\"").await;
+    assert_eq!(queries.keys("acme/").count_up_to(100).await.unwrap(), 1);
+    refused(cards.get("acme/0").await, Code::NotFound, DELETED);
+
+    cluster.kill("n2");
+    rig.is_hook_fixed.store(true, SeqCst);
+    within("the deletion", deleter.wait("acme/")).await.unwrap();
+    wait_for_count(&engine, "outpost_outbox", 0).await;
+    let mut received = receipts(&queries).await;
+    received.sort();
+    assert_eq!(received, model.into_keys().collect::<Vec<_>>());
 }
 
 async fn deploy(cluster: &mut TestCluster, rig: &Arc<CardRig>, has_counter: bool) {

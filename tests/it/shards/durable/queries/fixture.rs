@@ -3,7 +3,10 @@
 use std::{
     collections::BTreeMap,
     future::ready,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
     time::Duration,
 };
 
@@ -70,6 +73,19 @@ pub(crate) fn indexed(module: Module) -> Module {
     unindexed(module).index(RANK).index(TAGS).index(EMAIL).index(NOTE)
 }
 
+/// Registers the module with a hook that appends each deleted card's key to the lines of the `receipts` card.
+pub(crate) fn with_delete_hook(module: Module) -> Module {
+    indexed(module).on_delete(|methods: &CardMethods, card: &mut Entity<Card>| {
+        let receipt = script("receipts", &[Op::Push(card.key().to_string())]);
+        methods.outbox.send(card, CardsCall::edit(&receipt))?;
+        if card.note == "twice" {
+            methods.outbox.send(card, CardsCall::edit(&receipt).delay(Duration::from_secs(3600)))?;
+        }
+        assert!(card.note != "stuck" || methods.rig.is_hook_fixed.load(SeqCst), "the test has asked for this");
+        Ok(())
+    })
+}
+
 /// One step of a call.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Op {
@@ -91,6 +107,8 @@ pub(crate) enum Op {
     CountRows(u32),
     /// Sends a one-way call to another card.
     Send(String, Vec<Op>),
+    /// Sends a one-way call that starts in an hour, and has a deadline of another hour.
+    SendLater(String, Vec<Op>),
     /// Calls another card and propagates its error.
     Call(String, Vec<Op>),
     Remind(Duration, Vec<Op>),
@@ -125,6 +143,7 @@ pub(crate) struct Reader {
 /// State shared between a test and the modules on its nodes.
 pub(crate) struct CardRig {
     pub(crate) latch: Latch,
+    pub(crate) is_hook_fixed: AtomicBool,
     release: Mutex<Release>,
     readers: Mutex<BTreeMap<String, Reader>>,
 }
@@ -132,7 +151,12 @@ pub(crate) struct CardRig {
 impl CardRig {
     pub(crate) fn new(register: fn(Module) -> Module) -> Arc<Self> {
         let release = Mutex::new(Release { version: "1.0.0", register });
-        Arc::new(Self { latch: Latch::default(), release, readers: Mutex::default() })
+        Arc::new(Self {
+            latch: Latch::default(),
+            is_hook_fixed: AtomicBool::new(false),
+            release,
+            readers: Mutex::default(),
+        })
     }
 
     /// Changes the application for nodes that start from now on.
@@ -221,6 +245,10 @@ impl CardMethods {
             }
             Op::CountRows(max) => rows.push((LINES.query(card).count_up_to(max).await?.into(), String::new())),
             Op::Send(other, operations) => self.outbox.send(card, CardsCall::edit(&script(&other, &operations)))?,
+            Op::SendLater(other, operations) => {
+                let hour = Duration::from_secs(3600);
+                self.outbox.send(card, CardsCall::edit(&script(&other, &operations)).delay(hour).within(hour))?;
+            }
             Op::Call(other, operations) => drop(self.others.edit(script(&other, &operations)).await?),
             Op::Remind(delay, operations) => {
                 card.remind("later", CardsCall::edit(&script(&key, &operations)).after(delay))?;

@@ -1,0 +1,128 @@
+//! [`Module::on_delete`], which lets an entity send its last calls when its key prefix is deleted.
+//!
+//! **Invariant (INV-24):** these calls are committed together with the entity's removal, so they are sent exactly once.
+
+use std::{
+    any::{Any, TypeId, type_name},
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::{Arc, Weak},
+};
+
+use outpost_proto::shard::Key;
+use tonic::Status;
+
+use super::{
+    entities::KeyedParts,
+    live::EntityRuntime,
+    storage::EntityStorage,
+    value::{Entity, EntityState},
+};
+use crate::{
+    BoxError,
+    context::panics::panic_text,
+    delivery::call::{Call, Moment},
+    module::{
+        Module,
+        data::{DeleteHook, StateType},
+    },
+};
+
+impl Module {
+    /// Runs a method of the service on each entity that is removed by a [prefix deletion](crate::PrefixDeleter).
+    ///
+    /// Use this to send refunds or to release resources when a tenant is deleted. The hook sees the entity's final
+    /// state, and the calls and events that it sends are committed together with the removal. Its other changes are
+    /// discarded. It can run more than once, so it must not have other side effects. It doesn't run for
+    /// [`Entity::delete`] or when an entity expires.
+    ///
+    /// A deletion never discards the undelivered calls of a module that has a hook. If some of the entity's calls have
+    /// a [deadline](Call::within), those of the hook become unordered and wait until the last one has passed. Their own
+    /// [delays](Call::delay) are counted from then. A refund is thus never sent before its charge, although an external
+    /// system can still be processing that charge. Replies are dropped, so treat the outcome of a step as unknown.
+    ///
+    /// # Errors
+    ///
+    /// If the hook fails or panics, or the state cannot be decoded, the entity is kept and the deletion is retried.
+    /// `outpost status` reports the error. The module doesn't start unless it is durable and its service is an `S`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use outpost::prelude::*;
+    /// # use outpost_docs::replies::{Amount, PaymentHandle, payment_server::PaymentCall};
+    /// # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+    /// # struct Order { payments: Vec<Amount> }
+    ///
+    /// struct Orders(Outbox<PaymentHandle>);
+    ///
+    /// impl Orders {
+    ///     fn refund(&self, order: &mut Entity<Order>) -> Result<(), Status> {
+    ///         for payment in order.payments.clone() {
+    ///             self.0.send(order, PaymentCall::refund(&payment))?;
+    ///         }
+    ///         Ok(())
+    ///     }
+    /// }
+    ///
+    /// fn with_refunds(orders: Module) -> Module {
+    ///     orders.on_delete(Orders::refund)
+    /// }
+    /// ```
+    #[must_use]
+    pub fn on_delete<S: 'static, T: EntityState>(mut self, hook: fn(&S, &mut Entity<T>) -> Result<(), Status>) -> Self {
+        self.data.delete_hooks.push(DeleteHook {
+            state_type: StateType::of::<T>(),
+            service_type: TypeId::of::<KeyedParts<S>>(),
+            service_name: type_name::<S>(),
+            run: Arc::new(move |service, entity| {
+                let service: &KeyedParts<S> = service.downcast_ref().expect("the service is validated at activation");
+                hook(&service.methods, entity.downcast_mut().expect("the state type is validated at startup"))
+            }),
+        });
+        self
+    }
+}
+
+impl EntityRuntime {
+    /// Returns the service that `hook` is a method of, or an error if the module doesn't serve one of that type.
+    pub(super) fn service_of(&self, hook: &DeleteHook) -> Result<Arc<dyn Any + Send + Sync>, BoxError> {
+        match self.service.get().and_then(Weak::upgrade) {
+            Some(service) if (*service).type_id() == hook.service_type => Ok(service),
+            _ => Err(format!(
+                "`on_delete` is a method of `{}`, but must belong to the type that serves the module's entities",
+                hook.service_name
+            )
+            .into()),
+        }
+    }
+
+    /// Runs the hooks on the stored state of an entity, and returns the calls that they have sent.
+    ///
+    /// The caller must hold the entity's lock. This method is cancel safe.
+    pub(super) async fn run_delete_hooks(&self, storage: &EntityStorage, key: &Key) -> Result<Vec<Call>, BoxError> {
+        let mut entity = storage.load_even_if_deleted(key, &*self.table.codec, self.max_wait).await?;
+        if !entity.exists {
+            return Ok(Vec::new());
+        }
+        for hook in &storage.model.delete_hooks {
+            let service = self.service_of(hook)?;
+            match catch_unwind(AssertUnwindSafe(|| (hook.run)(&*service, entity.as_any_mut()))) {
+                Ok(Ok(())) => {}
+                Ok(Err(status)) => return Err(format!("`on_delete` failed for {key:?}: {}", status.message()).into()),
+                Err(panic) => return Err(format!("`on_delete` panicked for {key:?}: {}", panic_text(&*panic)).into()),
+            }
+        }
+        let mut calls = entity.take_sent();
+        // Calls with a deadline are not ordered, and the entity won't be there to wait for their replies.
+        if !calls.is_empty()
+            && let Some(deadline) = storage.rows.node.database.last_deadline(&storage.model.module, key).await?
+        {
+            let earliest = deadline.max(self.context.clock.now());
+            for call in &mut calls {
+                let start = call.options.schedule(earliest).not_before.unwrap_or(earliest);
+                call.options.start = Some(Moment::At(start.max(earliest)));
+            }
+        }
+        Ok(calls)
+    }
+}
