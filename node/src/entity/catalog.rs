@@ -172,6 +172,10 @@ impl StoreAdmin for StoreCatalog {
         Ok(self.browser.as_ref().map(|browser| browser as &dyn DataBrowser))
     }
 
+    fn has_delete_hook(&self) -> bool {
+        self.browser.as_ref().is_some_and(|ModelBrowser(model)| model.has_delete_hook())
+    }
+
     fn prefixes(
         &self,
         recorded: Option<&str>,

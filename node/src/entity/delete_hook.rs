@@ -1,6 +1,7 @@
 //! [`Module::on_delete`], which lets an entity send its last calls when its key prefix is deleted.
 //!
-//! **Invariant (INV-24):** these calls are committed together with the entity's removal, so they are sent exactly once.
+//! **Invariant (INV-24):** these calls are committed together with the entity's removal. Once a version with a hook has
+//! requested a deletion or started on it, a version without one leaves the remaining entities alone.
 
 use std::{
     any::{Any, TypeId, type_name},
@@ -35,10 +36,16 @@ impl Module {
     /// discarded. It can run more than once, so it must not have other side effects. It doesn't run for
     /// [`Entity::delete`] or when an entity expires.
     ///
-    /// A deletion never discards the undelivered calls of a module that has a hook. If some of the entity's calls have
-    /// a [deadline](Call::within), those of the hook become unordered and wait until the last one has passed. Their own
-    /// [delays](Call::delay) are counted from then. A refund is thus never sent before its charge, although an external
-    /// system can still be processing that charge. Replies are dropped, so treat the outcome of a step as unknown.
+    /// A deletion never discards the undelivered calls of a module that has a hook. If you roll back to a version without
+    /// one, the module's unfinished deletions wait until it returns.
+    ///
+    /// The hook's calls don't overtake the entity's saga steps, although an external system can still be processing one:
+    ///
+    /// - If a call with a [reply method](Call::reply_to) has no deadline, the entity is kept until that call has ended.
+    /// - If calls have a [deadline](Call::within), those of the hook become unordered and wait until the last one has
+    ///   passed. Their own [delays](Call::delay) are counted from then.
+    ///
+    /// Replies are dropped, so treat the outcome of a step as unknown.
     ///
     /// # Errors
     ///
@@ -113,10 +120,17 @@ impl EntityRuntime {
             }
         }
         let mut calls = entity.take_sent();
-        // Calls with a deadline are not ordered, and the entity won't be there to wait for their replies.
+        // The entity won't receive any more replies, so it cannot wait for a step before it undoes it.
         if !calls.is_empty()
-            && let Some(deadline) = storage.rows.node.database.last_deadline(&storage.model.module, key).await?
+            && let Some(step) = storage.rows.node.database.last_step(&storage.model.module, key).await?
         {
+            let Some(deadline) = step.deadline() else {
+                return Err(format!(
+                    "{key:?} is waiting for its call to `{}` to end; see `outpost delivery list {}`",
+                    step.method, storage.model.module
+                )
+                .into());
+            };
             let earliest = deadline.max(self.context.clock.now());
             for call in &mut calls {
                 let start = call.options.schedule(earliest).not_before.unwrap_or(earliest);

@@ -2,20 +2,20 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use outpost_placement::State;
 use outpost_proto::shard::{AsKey, HashRange, Key, MAX_KEY};
-use tokio::{sync::watch, time::timeout};
+use tokio::time::timeout;
 use tonic::Status;
 
 use super::model::VisibleModels;
 use crate::{
     context::chain,
+    host::entity_admin::PrefixScope,
     machine::ClusterClock,
     module::{FactoryInputs, Parameter, Requirements},
     store::{
         engine::StoreError,
         node_store::NodeStore,
-        tombstones::{Deletion, DeletionState, PendingCalls, covered_hashes, is_separator},
+        tombstones::{Deletion, DeletionMode, covered_hashes, is_separator},
     },
 };
 
@@ -52,9 +52,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub struct PrefixDeleter {
     /// The node's store, or `None` if it doesn't have one.
     store: Option<Arc<NodeStore>>,
-    modules: Arc<[String]>,
-    /// The state of the cluster if deletions apply to all of its modules, or `None` if they only apply to `modules`.
-    cluster: Option<watch::Receiver<Arc<State>>>,
+    scope: Arc<PrefixScope>,
     clock: ClusterClock,
 }
 
@@ -77,14 +75,8 @@ impl DeletionProgress {
 }
 
 impl PrefixDeleter {
-    /// Creates a deleter that applies to the given durable modules and, if `cluster` is set, to all others as well.
-    pub(crate) fn new(
-        store: Option<Arc<NodeStore>>,
-        modules: Vec<String>,
-        cluster: Option<watch::Receiver<Arc<State>>>,
-        clock: ClusterClock,
-    ) -> Self {
-        Self { store, modules: modules.into(), cluster, clock }
+    pub(crate) fn new(store: Option<Arc<NodeStore>>, scope: PrefixScope, clock: ClusterClock) -> Self {
+        Self { store, scope: Arc::new(scope), clock }
     }
 
     /// Starts deleting the entities whose keys start with `prefix`, and returns once the request has been committed.
@@ -101,7 +93,7 @@ impl PrefixDeleter {
     ///
     /// If the future is dropped, the deletion may or may not have started.
     pub async fn delete(&self, prefix: &(impl AsKey + ?Sized)) -> Result<(), Status> {
-        self.request(checked(prefix)?, PendingCalls::Discard).await
+        self.request(checked(prefix)?, DeletionMode::DiscardCalls).await
     }
 
     /// Starts a deletion like [`PrefixDeleter::delete`], but still delivers the events, one-way calls and jobs that the
@@ -118,10 +110,10 @@ impl PrefixDeleter {
     ///
     /// If the future is dropped, the deletion may or may not have started.
     pub async fn delete_keeping_calls(&self, prefix: &(impl AsKey + ?Sized)) -> Result<(), Status> {
-        self.request(checked(prefix)?, PendingCalls::Keep).await
+        self.request(checked(prefix)?, DeletionMode::KeepCalls).await
     }
 
-    async fn request(&self, prefix: Key, calls: PendingCalls) -> Result<(), Status> {
+    async fn request(&self, prefix: Key, mode: DeletionMode) -> Result<(), Status> {
         let store = self.store()?;
         chain::wait_until_durable().await?;
         let mut requested = BTreeSet::new();
@@ -130,14 +122,14 @@ impl PrefixDeleter {
             let modules = self.all_modules().await?;
             let mut statements = Vec::new();
             for module in modules.difference(&requested) {
-                let has_data = module != store.future_modules();
-                statements.push(store.database.request_deletion(
-                    module,
-                    prefix.as_bytes(),
-                    has_data,
-                    calls,
-                    self.clock.now(),
-                ));
+                let mode = if module == store.future_modules() {
+                    None
+                } else if self.scope.with_hooks.contains(module) {
+                    Some(DeletionMode::RunHooks)
+                } else {
+                    Some(mode)
+                };
+                statements.push(store.database.request_deletion(module, prefix.as_bytes(), mode, self.clock.now()));
             }
             if statements.is_empty() {
                 return Ok(());
@@ -162,7 +154,7 @@ impl PrefixDeleter {
         let mut pending_modules = Vec::new();
         let mut hashes = 0;
         for deletion in &deletions {
-            if deletion.state == DeletionState::Pending {
+            if deletion.is_pending() {
                 pending_modules.push(deletion.module.clone());
                 let ranges = self.store()?.database.deleted_ranges(deletion).await.map_err(unavailable)?;
                 // Only report 100% once the last shard has also removed what the shards share.
@@ -190,7 +182,7 @@ impl PrefixDeleter {
     pub async fn wait(&self, prefix: &(impl AsKey + ?Sized)) -> Result<(), Status> {
         let prefix = checked(prefix)?;
         let mut tombstones = self.store()?.tombstones().subscribe();
-        while self.deletions(&prefix).await?.iter().any(|deletion| deletion.state == DeletionState::Pending) {
+        while self.deletions(&prefix).await?.iter().any(Deletion::is_pending) {
             let _ = timeout(POLL_INTERVAL, tombstones.changed()).await;
         }
         Ok(())
@@ -216,7 +208,7 @@ impl PrefixDeleter {
         let prefix = checked(prefix)?;
         let store = self.store()?;
         chain::wait_until_durable().await?;
-        if let Some(pending) = self.deletions(&prefix).await?.iter().find(|it| it.state == DeletionState::Pending) {
+        if let Some(pending) = self.deletions(&prefix).await?.iter().find(|it| it.is_pending()) {
             return Err(Status::failed_precondition(format!(
                 "cannot release prefix {prefix:?} because module `{}` is still deleting it",
                 pending.module
@@ -234,8 +226,8 @@ impl PrefixDeleter {
 
     /// Returns the modules that deletions apply to, including those that no node is running.
     pub(super) async fn all_modules(&self) -> Result<BTreeSet<String>, Status> {
-        let mut modules: BTreeSet<String> = self.modules.iter().cloned().collect();
-        if let Some(cluster) = &self.cluster {
+        let mut modules = self.scope.modules.clone();
+        if let Some(cluster) = &self.scope.cluster {
             let store = self.store()?;
             // This waits until the node has verified the store.
             store.refresh_tombstones().await.map_err(unavailable)?;
@@ -247,8 +239,8 @@ impl PrefixDeleter {
     }
 
     fn running_modules(&self) -> BTreeSet<String> {
-        let mut modules: BTreeSet<String> = self.modules.iter().cloned().collect();
-        if let Some(cluster) = &self.cluster {
+        let mut modules = self.scope.modules.clone();
+        if let Some(cluster) = &self.scope.cluster {
             let state = Arc::clone(&cluster.borrow());
             for (module, _) in state.declared() {
                 modules.insert(module.to_string());
@@ -308,7 +300,10 @@ impl Parameter for PrefixDeleter {
     fn take(inputs: &mut FactoryInputs) -> Self {
         let models = inputs.context.shared.get::<VisibleModels>().unwrap_or_default();
         let store = models.deletable.first().map(|model| Arc::clone(&model.store));
-        let modules = models.deletable.iter().map(|model| model.module.to_string()).collect();
-        Self::new(store, modules, Some(inputs.context.ownership.states()), inputs.context.clock.clone())
+        let mut scope = PrefixScope { cluster: Some(inputs.context.ownership.states()), ..PrefixScope::default() };
+        for model in &models.deletable {
+            scope.add(&model.module, model.has_delete_hook());
+        }
+        Self::new(store, scope, inputs.context.clock.clone())
     }
 }

@@ -1,7 +1,6 @@
 //! Applies the predicates of [`Query::filter`](crate::Query::filter) to rows, and limits how many they can skip.
 
 use std::{
-    fmt,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
 };
@@ -31,11 +30,7 @@ impl RowFilter {
     }
 }
 
-impl fmt::Debug for RowFilter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RowFilter").finish_non_exhaustive()
-    }
-}
+debug_fields!(RowFilter {});
 
 /// The rows that were read for a page, but didn't match its filters.
 #[derive(Debug, Default)]

@@ -37,7 +37,7 @@ use crate::{
 
 /// Maximum number of values that an entity can have in one index.
 const MAX_VALUES: usize = 4096;
-/// The same limit for a unique index. Each claim takes a slot in PostgreSQL's shared lock table.
+/// Maximum number of values in a unique index, each of which takes a slot in PostgreSQL's shared lock table.
 const MAX_UNIQUE_VALUES: usize = 256;
 /// Maximum total size of those values, in bytes. They are listed in the entity's row, which every change rewrites.
 const MAX_VALUES_BYTES: usize = 512 << 10;
@@ -109,6 +109,10 @@ impl EntityModel {
     pub(super) fn attach(self: &Arc<Self>, hub: &Arc<BroadcastHub>) -> Arc<Self> {
         self.hub.get_or_init(|| Arc::clone(hub));
         Arc::clone(self)
+    }
+
+    pub(super) fn has_delete_hook(&self) -> bool {
+        !self.delete_hooks.is_empty()
     }
 
     pub(super) fn hub(&self) -> &Arc<BroadcastHub> {
@@ -244,5 +248,26 @@ pub(crate) struct VisibleModels {
 impl VisibleModels {
     pub(super) fn readable<T: 'static>(&self) -> Option<&Arc<EntityModel>> {
         self.readable.iter().find(|model| model.state_type == TypeId::of::<T>())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::module::data::StateType;
+
+    #[test]
+    fn unique_index_allows_fewer_values() {
+        for (is_unique, count, is_allowed) in [(true, 256_u16, true), (true, 257, false), (false, 257, true)] {
+            let index = IndexDefinition {
+                name: "seats",
+                state_type: StateType::of::<()>(),
+                is_unique,
+                definition: "(integer)".into(),
+                components: &["integer"],
+                values: Arc::new(move |_| (0..count).map(|seat| seat.to_be_bytes().to_vec()).collect()),
+            };
+            assert_eq!(add_values(&index, &(), &mut Vec::new()).is_ok(), is_allowed, "{count} values");
+        }
     }
 }

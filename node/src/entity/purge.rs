@@ -23,7 +23,7 @@ use crate::{
     BoxError,
     store::{
         index_stamps::KEY_INDEX,
-        tombstones::{Deletion, PendingCalls, covered_hashes},
+        tombstones::{Deletion, DeletionMode, covered_hashes},
     },
     supervision::Problem,
 };
@@ -33,6 +33,8 @@ const PAGE: usize = 32;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long a deletion has to keep failing before it is reported.
 const REPORT_DELAY: Duration = Duration::from_secs(10);
+const MISSING_HOOK: &str = "the deletion was started with an `on_delete` hook that this version doesn't have; deploy a \
+                            version with the hook, or with an empty one to skip it";
 
 impl EntityRuntime {
     /// Carries out the module's pending deletions in this shard. Never returns.
@@ -84,11 +86,18 @@ impl EntityRuntime {
             // The ranges are also empty once a deletion has finished. Its prefix may then have been released, and we
             // would discard the calls of new entities.
             node.refresh_tombstones().await?;
-            if !node.tombstones().borrow().is_pending(deletion) {
-                return Ok(());
+            let Some(mut mode) = node.tombstones().borrow().mode(deletion) else { return Ok(()) };
+            let has_hook = storage.model.has_delete_hook();
+            if mode == DeletionMode::RunHooks && !has_hook {
+                return Err(MISSING_HOOK.into());
+            }
+            if mode != DeletionMode::RunHooks && has_hook {
+                // The request came from a version without the hook, which would discard its calls after a rollback.
+                node.update_deletions(vec![node.database.require_hooks(deletion, mode)]).await?;
+                mode = DeletionMode::RunHooks;
             }
             self.delete_entities(storage, &deletion.prefix).await?;
-            if deletion.calls == PendingCalls::Discard && storage.model.delete_hooks.is_empty() {
+            if mode == DeletionMode::DiscardCalls {
                 self.discard_calls(storage, deletion).await?;
             }
             storage.rows.confirm_deletion(deletion, range).await?;
@@ -150,7 +159,9 @@ impl EntityRuntime {
         }
         let deleted = join_all(deletes).await;
         // No method ran, so the application's own watchers have not been notified.
-        storage.model.hub().invalidate();
+        if deleted.iter().any(Result::is_ok) {
+            storage.model.hub().invalidate();
+        }
         deleted.into_iter().collect()
     }
 
@@ -162,7 +173,7 @@ impl EntityRuntime {
             return Ok(());
         }
         let mut deleted = self.table.codec.empty(key.clone());
-        if !storage.model.delete_hooks.is_empty() {
+        if storage.model.has_delete_hook() {
             // Unload the entity first, so that calls cannot read it if a hook fails.
             *locked = None;
             deleted.send(self.run_delete_hooks(storage, key).await?);

@@ -1,6 +1,6 @@
 //! Interfaces that the admin API uses to inspect and import a module's entities.
 
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use outpost_placement::State;
 use outpost_proto::admin::v1 as admin;
@@ -44,6 +44,8 @@ pub(crate) trait StoreAdmin: fmt::Debug + Send + Sync {
     /// Returns access to the module's indexes and collections, or `None` if it has no entities.
     fn browser(&self, recorded: Option<&str>) -> Result<Option<&dyn DataBrowser>, BoxError>;
 
+    fn has_delete_hook(&self) -> bool;
+
     /// Returns access to the deleted prefixes of some or all modules.
     fn prefixes(
         &self,
@@ -53,13 +55,24 @@ pub(crate) trait StoreAdmin: fmt::Debug + Send + Sync {
     ) -> Result<Box<dyn PrefixAdmin>, BoxError>;
 }
 
-/// The modules that an operator's deletion applies to.
-#[derive(Debug)]
+/// The modules that a deletion applies to.
+#[derive(Debug, Default)]
 pub(crate) struct PrefixScope {
     /// Durable modules that the cluster is running.
-    pub(crate) modules: Vec<String>,
+    pub(crate) modules: BTreeSet<String>,
+    /// The modules that have an `on_delete` hook in this node's version.
+    pub(crate) with_hooks: BTreeSet<String>,
     /// The state of the cluster, if the deletion also applies to all other modules that it has had or will have.
     pub(crate) cluster: Option<watch::Receiver<Arc<State>>>,
+}
+
+impl PrefixScope {
+    pub(crate) fn add(&mut self, module: &str, has_delete_hook: bool) {
+        self.modules.insert(module.to_owned());
+        if has_delete_hook {
+            self.with_hooks.insert(module.to_owned());
+        }
+    }
 }
 
 /// Read-only access to a module's indexes and collections. These methods never run module code.

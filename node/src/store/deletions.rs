@@ -14,9 +14,10 @@ use super::{
     database::{LimitedDelete, StoreDatabase, limited_delete},
     engine::{StoreError, StoreValue, sql_time},
     entry::{DEADLINE_STREAM_LEN, EntryId, REPLY_LANE},
+    envelope::REPLY_TO_KEY,
     index_stamps::KEY_INDEX_DEFINITION,
     range_read::prefix_end,
-    tombstones::{Deletion, DeletionState, PendingCalls},
+    tombstones::{Deletion, DeletionMode, DeletionState},
 };
 
 /// Maximum number of rows that one statement reads or deletes.
@@ -44,14 +45,8 @@ impl StoreDatabase {
             let prefix = row.bytes();
             let id = row.number();
             let state = row.text();
-            let deletion = Deletion {
-                module,
-                prefix,
-                id,
-                state: DeletionState::parse(&state),
-                calls: PendingCalls::of_state(&state),
-                requested_at: row.time(),
-            };
+            let deletion =
+                Deletion { module, prefix, id, state: DeletionState::parse(&state), requested_at: row.time() };
             changes.push((revision, deletion));
         }
         Ok(changes)
@@ -66,17 +61,16 @@ impl StoreDatabase {
         Ok(rows.into_iter().map(|mut row| row.text()).collect())
     }
 
-    /// Returns a statement that blocks a prefix, unless it is blocked already. If `has_data` is set, the module's shards
-    /// then delete its entities.
+    /// Returns a statement that blocks a prefix, unless it is blocked already. If there is a `mode`, the module's
+    /// shards then delete its entities.
     pub(crate) fn request_deletion(
         &self,
         module: &str,
         prefix: &[u8],
-        has_data: bool,
-        calls: PendingCalls,
+        mode: Option<DeletionMode>,
         now: Timestamp,
     ) -> String {
-        let state = if has_data { calls.state() } else { "done" };
+        let state = mode.map_or("done", DeletionMode::state);
         format!(
             "INSERT INTO outpost_deletions (module, prefix, id, state, requested_ms, revision) \
              VALUES ('{module}', {}, {NEXT_REVISION}, '{state}', {}, {NEXT_REVISION}) \
@@ -88,9 +82,14 @@ impl StoreDatabase {
         )
     }
 
+    /// Returns a statement that changes a pending deletion from `mode` to [`DeletionMode::RunHooks`].
+    pub(crate) fn require_hooks(&self, deletion: &Deletion, mode: DeletionMode) -> String {
+        self.change_state(deletion, mode.state(), DeletionMode::RunHooks.state())
+    }
+
     /// Returns statements that mark a pending deletion as done.
     pub(crate) fn finish_deletion(&self, deletion: &Deletion) -> String {
-        let update = self.change_state(deletion, deletion.calls.state(), "done");
+        let update = self.change_state(deletion, "pending%", "done");
         format!("{update}; DELETE FROM outpost_deletion_ranges WHERE id = {}", deletion.id)
     }
 
@@ -99,10 +98,11 @@ impl StoreDatabase {
         self.change_state(deletion, "done", "released")
     }
 
+    /// Returns a statement that sets the state to `to` if it matches the `LIKE` pattern `from`.
     fn change_state(&self, Deletion { module, prefix, id, .. }: &Deletion, from: &str, to: &str) -> String {
         format!(
             "UPDATE outpost_deletions SET state = '{to}', revision = {NEXT_REVISION} \
-             WHERE module = '{module}' AND prefix = {} AND id = {id} AND state = '{from}'",
+             WHERE module = '{module}' AND prefix = {} AND id = {id} AND state LIKE '{from}'",
             self.dialect().bytes(prefix)
         )
     }
@@ -128,13 +128,16 @@ impl StoreDatabase {
     ) -> Result<(), StoreError> {
         const INSERT: &str = "INSERT INTO outpost_deletion_ranges (id, first_hash, last_hash) SELECT $1, $2, $3 \
              WHERE EXISTS (SELECT 1 FROM outpost_fence WHERE shard = $4 AND owner || ' ' || epoch || ' ' || holder = $5) \
-             AND EXISTS (SELECT 1 FROM outpost_deletions WHERE revision = $1) ON CONFLICT DO NOTHING";
+             AND EXISTS (SELECT 1 FROM outpost_deletions WHERE module = $6 AND prefix = $7 AND id = $1 \
+             AND state LIKE 'pending%') ON CONFLICT DO NOTHING";
         let values = vec![
             deletion.id.into(),
             i64::from(range.first()).into(),
             i64::from(range.last()).into(),
             fencing_token.shard.as_str().into(),
             fencing_token.token.as_str().into(),
+            deletion.module.as_str().into(),
+            deletion.prefix[..].into(),
         ];
         self.update(INSERT, values).await.map(drop)
     }
@@ -154,19 +157,22 @@ impl StoreDatabase {
         Ok(())
     }
 
-    /// Returns the latest deadline among the unfinished calls that an entity has sent.
-    pub(crate) async fn last_deadline(&self, module: &str, key: &Key) -> Result<Option<Timestamp>, StoreError> {
-        const READ: &str = "SELECT stream FROM outpost_outbox WHERE module = $1 AND hash = $2 AND key = $3 \
-                            AND receiver <> $4 AND length(stream) = $5 ORDER BY stream DESC LIMIT 1";
+    /// Returns the call that ends last among an entity's unfinished calls that have a reply method or a deadline. A call
+    /// without a deadline counts as the last. Only the `stream` and `method` of the ID are set.
+    pub(crate) async fn last_step(&self, module: &str, key: &Key) -> Result<Option<EntryId>, StoreError> {
+        const READ: &str = "SELECT stream, method FROM outpost_outbox WHERE module = $1 AND hash = $2 AND key = $3 \
+                            AND receiver <> $4 AND (length(stream) = $5 OR substr(request, 1, 3) = $6) \
+                            ORDER BY length(stream), stream DESC LIMIT 1";
         let values = vec![
             module.into(),
             i64::from(key.key_hash()).into(),
             key.as_bytes().into(),
             REPLY_LANE.into(),
             (DEADLINE_STREAM_LEN as i64).into(),
+            REPLY_TO_KEY[..].into(),
         ];
         let Some(mut row) = self.query(READ, values).await?.pop() else { return Ok(None) };
-        Ok(EntryId { stream: row.bytes(), ..EntryId::default() }.deadline())
+        Ok(Some(EntryId { stream: row.bytes(), method: row.text(), ..EntryId::default() }))
     }
 
     /// Deletes the outbox entries that entities with the deleted prefix have sent. Returns their number.

@@ -11,28 +11,24 @@ pub(crate) fn is_separator(byte: u8) -> bool {
     byte.is_ascii() && !byte.is_ascii_alphanumeric()
 }
 
-/// The stored state of a pending deletion that discards the calls that its entities have sent.
-const PENDING: &str = "pending";
-/// The stored state of a pending deletion that leaves those calls to be delivered.
-const PENDING_KEEP_CALLS: &str = "pending-keep-calls";
-
-/// Controls whether a deletion discards the undelivered calls of its entities.
+/// Determines which calls are delivered for the entities that a deletion removes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PendingCalls {
-    Discard,
-    Keep,
+pub(crate) enum DeletionMode {
+    /// Their undelivered calls are discarded.
+    DiscardCalls,
+    /// Their undelivered calls are kept.
+    KeepCalls,
+    /// Their undelivered calls are kept, and only a version that has an `on_delete` hook may remove them.
+    RunHooks,
 }
 
-impl PendingCalls {
-    pub(super) fn of_state(text: &str) -> Self {
-        if text == PENDING_KEEP_CALLS { Self::Keep } else { Self::Discard }
-    }
-
+impl DeletionMode {
     /// Returns the state that is stored while the deletion is pending.
     pub(super) fn state(self) -> &'static str {
         match self {
-            Self::Discard => PENDING,
-            Self::Keep => PENDING_KEEP_CALLS,
+            Self::DiscardCalls => "pending",
+            Self::KeepCalls => "pending-keep-calls",
+            Self::RunHooks => "pending-run-hooks",
         }
     }
 }
@@ -40,7 +36,7 @@ impl PendingCalls {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DeletionState {
     /// Some shards have not removed their entities yet.
-    Pending,
+    Pending(DeletionMode),
     /// All data has been removed, and the keys remain blocked.
     Done,
     /// The keys can be used again.
@@ -49,11 +45,12 @@ pub(crate) enum DeletionState {
 
 impl DeletionState {
     pub(super) fn parse(text: &str) -> Self {
-        match text {
-            PENDING | PENDING_KEEP_CALLS => Self::Pending,
-            "released" => Self::Released,
-            _ => Self::Done,
+        for mode in [DeletionMode::DiscardCalls, DeletionMode::KeepCalls, DeletionMode::RunHooks] {
+            if text == mode.state() {
+                return Self::Pending(mode);
+            }
         }
+        if text == "released" { Self::Released } else { Self::Done }
     }
 }
 
@@ -65,12 +62,14 @@ pub(crate) struct Deletion {
     /// Distinguishes this request from earlier ones for the same prefix.
     pub(crate) id: i64,
     pub(crate) state: DeletionState,
-    /// Only meaningful while the deletion is pending.
-    pub(crate) calls: PendingCalls,
     pub(crate) requested_at: Timestamp,
 }
 
 impl Deletion {
+    pub(crate) fn is_pending(&self) -> bool {
+        matches!(self.state, DeletionState::Pending(_))
+    }
+
     fn is_in_effect(&self) -> bool {
         self.state != DeletionState::Released
     }
@@ -93,7 +92,7 @@ impl Tombstones {
         if let Some(previous) = prefixes.remove(&deletion.prefix) {
             self.pending.remove(&previous.id);
         }
-        if deletion.state == DeletionState::Pending {
+        if deletion.is_pending() {
             self.pending.insert(deletion.id, deletion.clone());
         }
         prefixes.insert(deletion.prefix.clone(), deletion);
@@ -124,8 +123,10 @@ impl Tombstones {
         self.by_module.values().flat_map(BTreeMap::values).filter(|deletion| deletion.is_in_effect())
     }
 
-    pub(crate) fn is_pending(&self, deletion: &Deletion) -> bool {
-        self.pending.contains_key(&deletion.id)
+    /// Returns the current mode of a deletion, or `None` if it has finished.
+    pub(crate) fn mode(&self, deletion: &Deletion) -> Option<DeletionMode> {
+        let DeletionState::Pending(mode) = self.pending.get(&deletion.id)?.state else { return None };
+        Some(mode)
     }
 
     /// Returns the module's unfinished deletions, oldest first.
@@ -151,20 +152,13 @@ mod tests {
     use super::*;
 
     fn deletion(prefix: &str, id: i64, state: DeletionState) -> Deletion {
-        Deletion {
-            module: "tickets".to_owned(),
-            prefix: prefix.into(),
-            id,
-            state,
-            calls: PendingCalls::Discard,
-            requested_at: Timestamp::MIN,
-        }
+        Deletion { module: "tickets".to_owned(), prefix: prefix.into(), id, state, requested_at: Timestamp::MIN }
     }
 
     #[test]
     fn nested_prefixes_are_independent() {
         let mut tombstones = Tombstones::default();
-        tombstones.apply(1, deletion("acme/", 1, DeletionState::Pending));
+        tombstones.apply(1, deletion("acme/", 1, DeletionState::Pending(DeletionMode::KeepCalls)));
         tombstones.apply(2, deletion("acme/eu/", 2, DeletionState::Done));
         assert!(tombstones.covers("tickets", "*", b"acme/us/1"));
         assert!(!tombstones.covers("tickets", "*", b"acme2/1") && !tombstones.covers("users", "*", b"acme/1"));

@@ -14,7 +14,7 @@ use crate::{
     entity::deleter::{self, PrefixDeleter},
     host::entity_admin::{PrefixAdmin, PrefixScope},
     machine::ClusterClock,
-    store::{node_store::NodeStore, tombstones::DeletionState},
+    store::node_store::NodeStore,
 };
 
 /// Number of unfinished deletions whose progress is read concurrently.
@@ -28,7 +28,7 @@ pub(super) struct StorePrefixes {
 
 impl StorePrefixes {
     pub(super) fn new(store: &Arc<NodeStore>, scope: PrefixScope, clock: ClusterClock) -> Self {
-        let deleter = PrefixDeleter::new(Some(Arc::clone(store)), scope.modules, scope.cluster, clock);
+        let deleter = PrefixDeleter::new(Some(Arc::clone(store)), scope, clock);
         Self { store: Arc::clone(store), deleter }
     }
 
@@ -47,7 +47,7 @@ impl StorePrefixes {
             });
             group.modules.push(deletion.module.clone());
             group.requested_ms = group.requested_ms.max(deletion.requested_at.0);
-            if deletion.state == DeletionState::Pending {
+            if deletion.is_pending() {
                 group.pending_modules.push(deletion.module.clone());
                 group.percent = 0;
             }

@@ -60,8 +60,11 @@ impl AdminService {
     ) -> Result<Box<dyn PrefixAdmin>, AdminError> {
         // All catalogs share the node's store, so any of them will do.
         let catalog = self.node_info.modules.iter().find_map(|module| module.catalog.as_deref());
-        let modules = modules.iter().map(ToString::to_string).collect();
-        let scope = PrefixScope { modules, cluster: is_cluster_wide.then(|| self.view.log.state()) };
+        let mut scope =
+            PrefixScope { cluster: is_cluster_wide.then(|| self.view.log.state()), ..PrefixScope::default() };
+        for module in modules.iter().map(ModuleName::as_str) {
+            scope.add(module, self.node_info.catalog(module).is_some_and(|catalog| catalog.has_delete_hook()));
+        }
         let clock = self.view.log.clock().clone();
         let prefixes = catalog.ok_or(AdminError::NoStore)?.prefixes(recorded(&self.state()), scope, clock);
         prefixes.map_err(|error| AdminError::Store(error.to_string()))

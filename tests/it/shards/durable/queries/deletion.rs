@@ -8,6 +8,12 @@ on_both_engines!(
     deletion_can_keep_undelivered_calls,
     hook_sends_its_calls_once_and_after_pending_deadlines,
     #[ignore = "slow"]
+    hook_waits_for_a_step_without_a_deadline,
+    #[ignore = "slow"]
+    shard_without_the_hook_leaves_a_deletion_that_needs_it,
+    #[ignore = "slow"]
+    rollback_keeps_the_calls_and_entities_of_an_interrupted_hook,
+    #[ignore = "slow"]
     failing_hook_is_reported_and_retried_after_a_crash,
     #[ignore = "slow"]
     deletion_continues_after_a_crash,
@@ -200,6 +206,63 @@ async fn hook_sends_its_calls_once_and_after_pending_deadlines(engine: Engine) {
         wait_for_count(&engine, "outpost_outbox", pending).await;
     }
     assert_eq!(receipts(&queries).await, ["acme/idle", "step", "acme/busy", "acme/busy"]);
+}
+
+async fn hook_waits_for_a_step_without_a_deadline(engine: Engine) {
+    let (cluster, cards, rig) = start_cards(engine.nodes(1), fixture::with_delete_hook).await;
+    let Reader { queries, deleter, .. } = rig.reader("n1").await;
+    cluster.pause("Cards/EditOnce").await;
+    cards.edit("acme/1", &[Op::Visit, Op::Step("receipts".to_owned(), vec![push("step")])]).await.unwrap();
+    deleter.delete("acme/").await.unwrap();
+    shown_for(&cluster, "cards", "\"acme/1\" is waiting for its call to `/cards.v1.Cards/EditOnce`").await;
+
+    cluster.resume("Cards/EditOnce").await;
+    cluster.wait_deleted().await;
+    wait_for_count(&engine, "outpost_outbox", 0).await;
+    assert_eq!(receipts(&queries).await, ["step", "acme/1"]);
+}
+
+/// Starts a cluster in the middle of a rollout, in which only `n2` has the hook.
+async fn start_adding_hook(engine: &Engine) -> (TestCluster, CardClient, Arc<CardRig>) {
+    let (mut cluster, cards, rig) = start_cards(engine.nodes(1), indexed).await;
+    rig.deploy("1.1.0", fixture::with_delete_hook);
+    cluster.add("n2").await;
+    (cluster, cards, rig)
+}
+
+/// Checks that the deletion is stuck until the module moves to `n2`, and that the hook then has run once per card.
+async fn finish_with_hook(engine: &Engine, cluster: &TestCluster, rig: &CardRig, model: Model) {
+    shown_for(cluster, "cards", "an `on_delete` hook that this version doesn't have").await;
+    rig.is_hook_fixed.store(true, SeqCst);
+    cluster.move_module("cards", "n2").await;
+    cluster.wait_deleted().await;
+    cluster.resume("Cards/Edit").await;
+    wait_for_count(engine, "outpost_outbox", 0).await;
+    let mut received = receipts(&rig.queries("n1").await).await;
+    received.sort();
+    assert_eq!(received, model.into_keys().collect::<Vec<_>>());
+}
+
+async fn shard_without_the_hook_leaves_a_deletion_that_needs_it(engine: Engine) {
+    let (cluster, cards, rig) = start_adding_hook(&engine).await;
+    cluster.move_module("cards", "n1").await;
+    cluster.pause("Cards/Edit").await;
+    let model = fill(&cards, "acme/", 10).await;
+    rig.reader("n2").await.deleter.delete("acme/").await.unwrap();
+    finish_with_hook(&engine, &cluster, &rig, model).await;
+}
+
+async fn rollback_keeps_the_calls_and_entities_of_an_interrupted_hook(engine: Engine) {
+    let (cluster, cards, rig) = start_adding_hook(&engine).await;
+    cluster.move_module("cards", "n2").await;
+    cluster.pause("Cards/Edit").await;
+    let model = fill(&cards, "acme/", 10).await;
+    cards.set("acme/0", &Card { note: "stuck".to_owned(), ..Card::default() }).await.unwrap();
+    // The node that requests the deletion doesn't know about the hook.
+    rig.reader("n1").await.deleter.delete("acme/").await.unwrap();
+    wait_for_count(&engine, "outpost_outbox", 9).await;
+    cluster.move_module("cards", "n1").await;
+    finish_with_hook(&engine, &cluster, &rig, model).await;
 }
 
 async fn failing_hook_is_reported_and_retried_after_a_crash(engine: Engine) {

@@ -12,8 +12,8 @@ use std::{
 
 use futures_util::TryStreamExt as _;
 use outpost::{
-    App, BoxError, Broadcast, Collection, Entities, Entity, Index, Module, Outbox, PrefixDeleter, Queries, Shards,
-    testing::NoServices,
+    App, BoxError, Broadcast, Collection, Entities, Entity, Index, Module, Outbox, PrefixDeleter, Queries, Reply,
+    Shards, testing::NoServices,
 };
 use outpost_testkit::{TestCluster, until};
 use outpost_tests::keyed::{Latch, counter};
@@ -109,6 +109,8 @@ pub(crate) enum Op {
     Send(String, Vec<Op>),
     /// Sends a one-way call that starts in an hour, and has a deadline of another hour.
     SendLater(String, Vec<Op>),
+    /// Sends an unordered call to `EditOnce` that has a reply method but no deadline.
+    Step(String, Vec<Op>),
     /// Calls another card and propagates its error.
     Call(String, Vec<Op>),
     Remind(Duration, Vec<Op>),
@@ -249,6 +251,10 @@ impl CardMethods {
                 let hour = Duration::from_secs(3600);
                 self.outbox.send(card, CardsCall::edit(&script(&other, &operations)).delay(hour).within(hour))?;
             }
+            Op::Step(other, operations) => {
+                let call = CardsCall::edit_once(&script(&other, &operations));
+                self.outbox.send(card, call.unordered().reply_to(CardsCall::edited))?;
+            }
             Op::Call(other, operations) => drop(self.others.edit(script(&other, &operations)).await?),
             Op::Remind(delay, operations) => {
                 card.remind("later", CardsCall::edit(&script(&key, &operations)).after(delay))?;
@@ -277,6 +283,10 @@ impl KeyedCards for CardMethods {
 
     async fn edit_once(&self, card: &mut Entity<Card>, script: Script) -> Result<Output, Status> {
         self.edit(card, script).await
+    }
+
+    async fn edited(&self, _: &mut Entity<Card>, _: Reply<Script, Output>) -> Result<(), Status> {
+        Ok(())
     }
 
     async fn get(&self, card: &Entity<Card>, _: Script) -> Result<Output, Status> {
