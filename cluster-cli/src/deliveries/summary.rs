@@ -60,7 +60,9 @@ impl DeliverySummary {
         let mut summary = Self { subscribers: subscriptions(admin.describe().await?), ..Self::default() };
         let mut parts: BTreeMap<String, Vec<Backlog>> = BTreeMap::new();
         for node in admin.tree().await?.nodes {
-            if !node.error.is_empty() {
+            // A crashed node has no backlog once its modules have failed over.
+            let is_unused = before.nodes.iter().any(|it| it.name == node.name && it.modules.is_empty());
+            if !node.error.is_empty() && !is_unused {
                 summary.problems.push(format!("{}: {}", node.name, node.error));
             }
             for module in node.modules {

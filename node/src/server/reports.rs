@@ -11,6 +11,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
+use outpost_placement::State;
 use outpost_proto::{
     admin::v1::{
         BusyKey, BusyShard, ChangeDeliveriesRequest, ChangeDeliveriesResponse, DeliveriesRequest, DeliveriesResponse,
@@ -154,8 +155,15 @@ async fn query_all<T, F: Future<Output = Result<Response<T>, Status>>>(
     others.into_iter().chain([(view.me.clone(), Ok(own))]).collect()
 }
 
-fn problems<T>(responses: &BTreeMap<NodeId, Result<T, ReportError>>) -> Vec<String> {
-    responses.iter().filter_map(|(node, response)| Some(format!("{node}: {}", response.as_ref().err()?))).collect()
+fn problems<'a, T: 'a>(responses: impl IntoIterator<Item = (&'a NodeId, &'a Result<T, ReportError>)>) -> Vec<String> {
+    responses.into_iter().filter_map(|(node, response)| Some(format!("{node}: {}", response.as_ref().err()?))).collect()
+}
+
+/// Like [`problems`], but ignores nodes that host nothing, such as a crashed node whose modules have failed over.
+///
+/// `state` must predate the requests. Otherwise, a shard that failed over in the meantime would be missed silently.
+fn host_problems<T>(state: &State, responses: &BTreeMap<NodeId, Result<T, ReportError>>) -> Vec<String> {
+    problems(responses.iter().filter(|(node, _)| state.assignments.values().any(|assignment| assignment.names(node))))
 }
 
 pub(super) async fn tree(node_info: &NodeInfo, view: &ClusterHandle) -> TreeResponse {
@@ -293,12 +301,13 @@ pub(super) async fn deliveries(
     view: &ClusterHandle,
     request: &DeliveriesRequest,
 ) -> DeliveriesResponse {
+    let state = Arc::clone(&view.log.state().borrow());
     let responses =
         query_all(view, TIMEOUT, async { local_deliveries(node_info, request) }, |mut node, cluster| async move {
             node.deliveries(NodeDeliveriesRequest { cluster, request: Some(request.clone()) }).await
         })
         .await;
-    let mut all = DeliveriesResponse { problems: problems(&responses), ..DeliveriesResponse::default() };
+    let mut all = DeliveriesResponse { problems: host_problems(&state, &responses), ..DeliveriesResponse::default() };
     for listed in responses.into_values().flatten() {
         merge(&mut all, listed, request);
     }
@@ -334,12 +343,13 @@ pub(super) async fn change_deliveries(
     view: &ClusterHandle,
     request: &ChangeDeliveriesRequest,
 ) -> ChangeDeliveriesResponse {
+    let state = Arc::clone(&view.log.state().borrow());
     let responses =
         query_all(view, TIMEOUT + COMMAND_TIMEOUT, local_change(node_info, request), |mut node, cluster| async move {
             node.change_deliveries(NodeChangeDeliveriesRequest { cluster, request: Some(request.clone()) }).await
         })
         .await;
-    let mut all = ChangeDeliveriesResponse { count: 0, problems: problems(&responses) };
+    let mut all = ChangeDeliveriesResponse { count: 0, problems: host_problems(&state, &responses) };
     for response in responses.into_values().flatten() {
         all.count += response.count;
         all.problems.extend(response.problems);

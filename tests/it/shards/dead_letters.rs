@@ -53,6 +53,19 @@ async fn failing_reminder_is_retried_then_dead_lettered() {
 }
 
 #[tokio::test]
+async fn dead_letters_can_be_managed_while_a_crashed_node_is_down() {
+    let setup = with_store(3).set("delivery.max_attempts", "1");
+    let (mut cluster, counters, rig) = start(setup, PLAIN, Module::durable).await;
+    cluster.move_module("counter", "n1").await;
+    rig.refusals.store(1, SeqCst);
+    counters.add(reminded(add("ada", 1))).await.unwrap();
+    dead(&cluster, 1).await;
+    cluster.kill("n3");
+    dead(&cluster, 1).await;
+    assert_eq!(change_deliveries(&cluster, "counter", Action::Retry, DeliveryFilter::default()).await, 1);
+}
+
+#[tokio::test]
 async fn panicking_reminder_rolls_back_without_restart() {
     let cases: [Register; 2] = [Module::durable, |it| it];
     for register in cases {
