@@ -13,6 +13,7 @@ Examples:
   outpost status --local                # Show one node's uptime, PID and connections
   outpost status --check --wait 1m      # Exit with code 7 unless healthy within a minute
   outpost status --check --rollout      # Check that it is safe to upgrade the next node
+  outpost status --check --min-nodes 3  # Also fail if fewer than three nodes are ready
   outpost status -o json | jq -r '.problems[]'";
 
 #[derive(Debug, Args)]
@@ -28,6 +29,9 @@ pub(crate) struct StatusArgs {
     /// With --check, ignore problems with stored data, such as unfinished indexes, backlogs and dead letters.
     #[arg(long, requires = "check")]
     pub(crate) rollout: bool,
+    /// With --check, require this many ready nodes. Otherwise, a node that is down is ignored once it has failed over.
+    #[arg(long, requires = "check", value_name = "COUNT")]
+    pub(crate) min_nodes: Option<usize>,
     /// With --check, wait up to this long for the node to start and the cluster to become healthy.
     #[arg(long, requires = "check", value_name = "DURATION", value_parser = duration)]
     pub(crate) wait: Option<Duration>,

@@ -34,7 +34,7 @@ pub(crate) async fn run(args: &StatusArgs, out: &mut Output) -> Result<(), CliEr
     };
     let (mut cluster, mut views) = admin.watch().await?;
     if args.wait.is_some() {
-        while health_problem(&cluster, args.rollout).is_some() {
+        while health_problem(&cluster, args.rollout, args.min_nodes).is_some() {
             // On timeout, or if the node shuts down, we report the last view that we received.
             let Ok(Ok(Some(view))) = timeout_at(deadline, views.message()).await else { break };
             cluster = view;
@@ -45,14 +45,14 @@ pub(crate) async fn run(args: &StatusArgs, out: &mut Output) -> Result<(), CliEr
         DataOutput::Json => out.print_json(&json!(cluster)).await,
     };
     // A closed stdout exits with code 0, so a failed health check has to take precedence over the print result.
-    match health_problem(&cluster, args.rollout) {
+    match health_problem(&cluster, args.rollout, args.min_nodes) {
         Some(problem) if args.check => Err(CliError::Unhealthy(problem)),
         _ => printed,
     }
 }
 
 /// Returns the reason why the cluster fails `--check`, or `None` if it is healthy.
-fn health_problem(cluster: &Cluster, is_rollout: bool) -> Option<String> {
+fn health_problem(cluster: &Cluster, is_rollout: bool, min_nodes: Option<usize>) -> Option<String> {
     let ignored: &[String] = if is_rollout { &cluster.data_problems } else { &[] };
     let problems = cluster.problems.iter().filter(|problem| !ignored.contains(problem)).count();
     if problems > 0 {
@@ -72,6 +72,12 @@ fn health_problem(cluster: &Cluster, is_rollout: bool) -> Option<String> {
     // Only ready nodes are expected to vote, so a starting node would otherwise hide a shortage of voters.
     if let Some(node) = cluster.nodes.iter().find(|node| matches!(node.state.as_str(), "joining" | "unready")) {
         return Some(format!("node `{}` is {}", node.name, node.state));
+    }
+    let ready = cluster.nodes.iter().filter(|node| node.state == "ready").count();
+    if let Some(min_nodes) = min_nodes
+        && ready < min_nodes
+    {
+        return Some(format!("{}, but --min-nodes is {min_nodes}", count(ready, "ready node")));
     }
     voters::shortage(cluster)
 }
@@ -144,7 +150,7 @@ mod tests {
 
     #[test]
     fn cluster_without_a_running_node_is_not_healthy() {
-        assert_eq!(health_problem(&Cluster::default(), false).unwrap(), "no modules are running");
+        assert_eq!(health_problem(&Cluster::default(), false, None).unwrap(), "no modules are running");
     }
 
     #[test]

@@ -137,6 +137,15 @@ async fn rollout_check_only_ignores_data_problems() {
 }
 
 #[tokio::test]
+async fn check_can_require_a_number_of_ready_nodes() {
+    let fake = FakeCluster::start().await;
+    fake.run(&["status", "--check", "--min-nodes", "3"]).await.ok();
+    fake.change(|cluster| cluster.nodes[2].state = "dead".to_owned());
+    let error = fake.run(&["status", "--check", "--min-nodes", "3"]).await.failed(7);
+    assert!(error.contains("2 ready nodes, but --min-nodes is 3"), "{error}");
+}
+
+#[tokio::test]
 async fn plan_exit_code_indicates_changes() {
     let fake = FakeCluster::start().await;
     let (_dir, path) = document("pin");
