@@ -252,9 +252,14 @@ impl SchemaComparison<'_> {
                 (Some(shape), None) => new.get(CATCH_ALL) == Some(shape),
                 (None, shape) => old.get(CATCH_ALL) == shape,
             };
-            if !is_readable || may_be_rename {
-                self.found.push(format!("variant `{name}` of `{path}` exists in only one version"));
-            }
+            let reason = if may_be_rename {
+                "the change looks like a rename"
+            } else if !is_readable {
+                "the other can only read it if it has no fields and the enum has a `#[serde(other)]` variant"
+            } else {
+                continue;
+            };
+            self.found.push(format!("variant `{name}` of `{path}` exists in only one version, and {reason}"));
         }
     }
 

@@ -197,7 +197,8 @@ fn map_keys_are_compared() {
     }
     assert_eq!(
         changes::<HashMap<Before, u32>, HashMap<After, u32>>(),
-        ["variant `Closed` of `state.<key>` exists in only one version"]
+        ["variant `Closed` of `state.<key>` exists in only one version, and the other can only read it if it has no \
+          fields and the enum has a `#[serde(other)]` variant"]
     );
     assert_eq!(
         changes::<HashMap<u64, u32>, HashMap<String, u32>>(),
