@@ -125,9 +125,10 @@ fn observe(
         (_, _, true) => RaftRole::Learner,
         (_, _, false) => RaftRole::Watcher,
     };
-    let changes = membership.get_joint_config().len() > 1 || metrics.last_applied < *metrics.membership_config.log_id();
+    let is_changing_voters =
+        membership.get_joint_config().len() > 1 || metrics.last_applied < *metrics.membership_config.log_id();
     // A leader that demotes itself still has to replicate that entry and then transfer leadership.
-    let is_reconfiguring = if is_voter { changes } else { is_leader };
+    let is_reconfiguring = if is_voter { is_changing_voters } else { is_leader };
     // Raft keeps reporting a leader until a new one is elected, no matter how long it has been out of contact. We apply
     // our own timeout, because a leader that cannot reach a quorum may have been replaced, and a voter that receives no
     // heartbeats may have been demoted.
@@ -142,7 +143,16 @@ fn observe(
         && let Some((raft_id, node)) = metrics.current_leader.and_then(|id| Some((id, name(shared, metrics, id)?)))
     {
         let is_me = is_leader && raft_id == me && barrier_term == Some(term);
-        return Leadership { term, leader: Some((raft_id, node)), is_me, role, voters, is_reconfiguring, own: true };
+        return Leadership {
+            term,
+            leader: Some((raft_id, node)),
+            is_me,
+            role,
+            voters,
+            is_changing_voters,
+            is_reconfiguring,
+            own: true,
+        };
     }
     match &*shared.reported.borrow() {
         Some(reported) => Leadership {
@@ -152,7 +162,16 @@ fn observe(
             is_reconfiguring: is_reconfiguring && (is_leader || reported.voters.contains_key(&me)),
             ..reported.clone()
         },
-        None => Leadership { term, leader: None, is_me: false, role, voters, is_reconfiguring, own: false },
+        None => Leadership {
+            term,
+            leader: None,
+            is_me: false,
+            role,
+            voters,
+            is_changing_voters,
+            is_reconfiguring,
+            own: false,
+        },
     }
 }
 

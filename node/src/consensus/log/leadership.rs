@@ -34,6 +34,8 @@ pub(crate) struct Leadership {
     pub(crate) role: RaftRole,
     /// The known voters. During a membership change, this includes both the old and the new voters.
     pub(crate) voters: BTreeMap<RaftId, NodeId>,
+    /// Whether a membership change is in progress, according to the node that `voters` comes from.
+    pub(crate) is_changing_voters: bool,
     /// Whether an ongoing membership change may need this node in order to complete.
     pub(crate) is_reconfiguring: bool,
     /// Whether this information comes from the local Raft state rather than from a watched node.
@@ -96,7 +98,7 @@ impl Leadership {
             None => (0, String::new()),
         };
         let address = peers.find(raft_id, None).map_or_else(String::new, |(_, member)| member.address.to_string());
-        wire::Leader { raft_id, node, address, term: self.term, voters }
+        wire::Leader { raft_id, node, address, term: self.term, voters, is_changing_voters: self.is_changing_voters }
     }
 
     /// Converts another node's report into a `Leadership`.
@@ -104,6 +106,30 @@ impl Leadership {
         let voters =
             leader.voters.iter().filter_map(|voter| Some((voter.raft_id, NodeId::parse(&voter.node).ok()?))).collect();
         let node = NodeId::parse(&leader.node).ok();
-        Self { term: leader.term, leader: node.map(|node| (leader.raft_id, node)), voters, ..Self::default() }
+        Self {
+            term: leader.term,
+            leader: node.map(|node| (leader.raft_id, node)),
+            voters,
+            is_changing_voters: leader.is_changing_voters,
+            ..Self::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{sync::Arc, time::Duration};
+
+    use tokio::sync::watch;
+
+    use super::*;
+    use crate::security::NodeTls;
+
+    #[tokio::test]
+    async fn watcher_learns_that_the_reported_voters_are_not_final() {
+        let (_, members) = watch::channel(Arc::default());
+        let peers = PeerConnections::new(members, Duration::from_secs(1), NodeTls::default());
+        let changing = Leadership { is_changing_voters: true, ..Leadership::default() };
+        assert_eq!(Leadership::from_wire(changing.to_wire(&peers)), changing);
     }
 }

@@ -101,7 +101,7 @@ pub(crate) fn cluster(
         paused_methods: pauses::list(state),
         era: state.era,
         expected_voters: view.log.expected_voters(state, members) as u32,
-        is_changing_voters: leadership.is_reconfiguring,
+        is_changing_voters: leadership.is_changing_voters,
     }
 }
 
