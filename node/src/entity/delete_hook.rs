@@ -34,7 +34,7 @@ impl Module {
     /// Use this to send refunds or to release resources when a tenant is deleted. The hook sees the entity's final
     /// state, and the calls and events that it sends are committed together with the removal. Its other changes are
     /// discarded. It can run more than once, so it must not have other side effects. It doesn't run for
-    /// [`Entity::delete`] or when an entity expires.
+    /// [`Entity::delete`], when an entity expires, or when an operator deletes a single key.
     ///
     /// A deletion never discards the undelivered calls of a module that has a hook. If you roll back to a version without
     /// one, the module's unfinished deletions wait until it returns.
@@ -45,7 +45,7 @@ impl Module {
     /// - If calls have a [deadline](Call::within), those of the hook become unordered and wait until the last one has
     ///   passed. Their own [delays](Call::delay) are counted from then.
     ///
-    /// Replies are dropped, so treat the outcome of a step as unknown.
+    /// Other delayed or unordered calls can be overtaken. Replies are dropped, so treat the outcome of a step as unknown.
     ///
     /// # Errors
     ///
@@ -95,11 +95,7 @@ impl EntityRuntime {
     pub(super) fn service_of(&self, hook: &DeleteHook) -> Result<Arc<dyn Any + Send + Sync>, BoxError> {
         match self.service.get().and_then(Weak::upgrade) {
             Some(service) if (*service).type_id() == hook.service_type => Ok(service),
-            _ => Err(format!(
-                "`on_delete` is a method of `{}`, but must belong to the type that serves the module's entities",
-                hook.service_name
-            )
-            .into()),
+            _ => Err(hook.wrong_service_error().into()),
         }
     }
 

@@ -33,7 +33,7 @@ const PAGE: usize = 32;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long a deletion has to keep failing before it is reported.
 const REPORT_DELAY: Duration = Duration::from_secs(10);
-const MISSING_HOOK: &str = "the deletion was started with an `on_delete` hook that this version doesn't have; deploy a \
+const MISSING_HOOK: &str = "its entities are waiting for an `on_delete` hook that this version doesn't have; deploy a \
                             version with the hook, or with an empty one to skip it";
 
 impl EntityRuntime {
@@ -88,7 +88,7 @@ impl EntityRuntime {
             node.refresh_tombstones().await?;
             let Some(mut mode) = node.tombstones().borrow().mode(deletion) else { return Ok(()) };
             let has_hook = storage.model.has_delete_hook();
-            if mode == DeletionMode::RunHooks && !has_hook {
+            if !has_hook && node.tombstones().borrow().needs_hook(deletion) {
                 return Err(MISSING_HOOK.into());
             }
             if mode != DeletionMode::RunHooks && has_hook {
@@ -112,7 +112,9 @@ impl EntityRuntime {
 
     /// Discards the undelivered calls that the deleted entities of this shard have sent.
     async fn discard_calls(&self, storage: &EntityStorage, deletion: &Deletion) -> Result<(), BoxError> {
-        let discarded = storage.rows.node.database.discard_sent(deletion, self.context.range()).await;
+        let node = &storage.rows.node;
+        let keys = node.tombstones().borrow().newly_deleted_keys(deletion);
+        let discarded = node.database.discard_sent(&deletion.module, &keys, self.context.range()).await;
         // Even a failed statement may have deleted some entries.
         if discarded != Ok(0)
             && let Some(dispatcher) = &storage.dispatcher

@@ -1,9 +1,9 @@
 //! [`Module::entities`], which registers an entity service without a hand-written factory.
 
-use std::sync::Arc;
+use std::{any::TypeId, sync::Arc};
 
 use super::{
-    entities::{Entities, KeyedService},
+    entities::{Entities, KeyedParts, KeyedService},
     value::EntityState,
 };
 use crate::{
@@ -108,6 +108,8 @@ impl Module {
                 Ok::<_, BoxError>(<GeneratedServers as EntityServer<H, C::Output>>::server(service))
             }
         };
-        Self::new(name, factory).durable_by_default(Shards::new(DEFAULT_SHARDS))
+        let mut module = Self::new(name, factory).durable_by_default(Shards::new(DEFAULT_SHARDS));
+        module.data.service_type = Some(TypeId::of::<KeyedParts<C::Output>>());
+        module
     }
 }

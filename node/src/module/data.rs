@@ -74,12 +74,23 @@ pub(crate) struct DeleteHook {
 
 debug_fields!(DeleteHook { service_name });
 
+impl DeleteHook {
+    pub(crate) fn wrong_service_error(&self) -> String {
+        format!(
+            "`on_delete` is a method of `{}`, but must belong to the type that serves the module's entities",
+            self.service_name
+        )
+    }
+}
+
 /// The options of a module that concern queries and prefix deletions.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DataOptions {
     pub(crate) indexes: Vec<IndexDefinition>,
     pub(crate) collections: Vec<CollectionDefinition>,
     pub(crate) delete_hooks: Vec<DeleteHook>,
+    /// The [`DeleteHook::service_type`] that the module serves, if that is known before its factory runs.
+    pub(crate) service_type: Option<TypeId>,
     /// Names of the other modules that may query this module's entities.
     pub(crate) readers: Vec<String>,
     /// The state type of each `Queries` parameter of the factory.
@@ -108,9 +119,12 @@ impl DataOptions {
             };
             errors.push((option, problem));
         }
-        for DeleteHook { state_type, .. } in &self.delete_hooks {
+        for hook in &self.delete_hooks {
+            let state_type = hook.state_type;
             if stored != Some(state_type.id) {
                 errors.push(("on_delete", format!("the hook requires durable entities of type `{}`", state_type.name)));
+            } else if self.service_type.is_some_and(|served| served != hook.service_type) {
+                errors.push(("on_delete", hook.wrong_service_error()));
             }
         }
         if stored.is_none() && !self.readers.is_empty() {

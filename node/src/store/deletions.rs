@@ -4,6 +4,8 @@
 //! request ─▶ pending ─ every shard has removed its entities ─▶ done ─ release ─▶ released
 //! ```
 
+use std::ops::Range;
+
 use outpost_proto::{
     id::Timestamp,
     shard::{AsKey as _, HashRange, Key},
@@ -175,10 +177,15 @@ impl StoreDatabase {
         Ok(Some(EntryId { stream: row.bytes(), method: row.text(), ..EntryId::default() }))
     }
 
-    /// Deletes the outbox entries that entities with the deleted prefix have sent. Returns their number.
+    /// Deletes the outbox entries whose sender is in one of the sorted ranges of `keys`. Returns their number.
     ///
     /// The outbox is not ordered by sender, so this reads the shard's entire backlog, one chunk at a time.
-    pub(crate) async fn discard_sent(&self, deletion: &Deletion, range: HashRange) -> Result<u64, StoreError> {
+    pub(crate) async fn discard_sent(
+        &self,
+        module: &str,
+        keys: &[Range<Vec<u8>>],
+        range: HashRange,
+    ) -> Result<u64, StoreError> {
         const READ: &str = concat!("SELECT hash, receiver, stream, number, key", outbox_chunk!());
         const DISCARD: LimitedDelete = LimitedDelete {
             sqlite: concat!(
@@ -193,24 +200,27 @@ impl StoreDatabase {
                 ") AS chunk WHERE key >= $8 AND key < $9))"
             ),
         };
-        let Deletion { module, prefix, .. } = deletion;
-        let scope: [StoreValue; 3] = [module.as_str().into(), i64::from(range.last()).into(), (CHUNK as i64).into()];
-        let keys: [StoreValue; 2] = [prefix[..].into(), prefix_end(prefix)[..].into()];
+        let scope: [StoreValue; 3] = [module.into(), i64::from(range.last()).into(), (CHUNK as i64).into()];
         let mut cursor: [StoreValue; 4] = [i64::from(range.first()).into(), "".into(), b""[..].into(), 0.into()];
         let mut total = 0;
         loop {
             let rows = self.query(READ, [&scope[..], &cursor].concat()).await?;
             let is_last = rows.len() < CHUNK;
             let mut next = cursor.clone();
-            let mut has_match = false;
+            let mut matched = None;
             for mut row in rows {
                 next = [row.number().into(), row.text().as_str().into(), row.bytes()[..].into(), row.number().into()];
-                has_match |= row.bytes().starts_with(prefix);
+                let key = row.bytes();
+                if let Some(candidate) = keys.get(keys.partition_point(|it| it.end <= key))
+                    && candidate.contains(&key)
+                {
+                    matched = Some([candidate.start[..].into(), candidate.end[..].into()]);
+                }
             }
-            if has_match {
+            if let Some(bounds) = matched {
                 // Other entities may have sent entries in the meantime, which shifts the chunk. We therefore only
                 // advance after reading a chunk that has nothing to delete.
-                total += self.delete(DISCARD, [&scope[..], &cursor, &keys].concat()).await?;
+                total += self.delete(DISCARD, [&scope[..], &cursor, &bounds].concat()).await?;
             } else if is_last {
                 return Ok(total);
             } else {

@@ -1,8 +1,10 @@
 //! The node's copy of the deleted key prefixes. This module performs no I/O.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
 use outpost_proto::{id::Timestamp, shard::HashRange};
+
+use super::range_read::prefix_end;
 
 /// Returns `true` if a deleted prefix can end in this byte.
 ///
@@ -70,6 +72,11 @@ impl Deletion {
         matches!(self.state, DeletionState::Pending(_))
     }
 
+    fn overlaps(&self, other: &Self) -> bool {
+        self.module == other.module
+            && (self.prefix.starts_with(&other.prefix) || other.prefix.starts_with(&self.prefix))
+    }
+
     fn is_in_effect(&self) -> bool {
         self.state != DeletionState::Released
     }
@@ -129,6 +136,27 @@ impl Tombstones {
         Some(mode)
     }
 
+    /// Returns `true` if some of a deletion's keys are waiting for a hook, possibly because of a nested deletion.
+    pub(crate) fn needs_hook(&self, deletion: &Deletion) -> bool {
+        let state = DeletionState::Pending(DeletionMode::RunHooks);
+        self.pending.values().any(|other| other.state == state && other.overlaps(deletion))
+    }
+
+    /// Returns the sorted ranges of a deletion's keys that no earlier deletion covers.
+    ///
+    /// The first deletion of a key decides what happens to its calls, so a later one must not discard them.
+    pub(crate) fn newly_deleted_keys(&self, deletion: &Deletion) -> Vec<Range<Vec<u8>>> {
+        let mut ranges = Vec::new();
+        let mut start = deletion.prefix.clone();
+        for earlier in self.all().filter(|other| other.id < deletion.id && other.overlaps(deletion)) {
+            ranges.push(start.clone()..earlier.prefix.clone());
+            start = start.max(prefix_end(&earlier.prefix));
+        }
+        ranges.push(start..prefix_end(&deletion.prefix));
+        ranges.retain(|range| !range.is_empty());
+        ranges
+    }
+
     /// Returns the module's unfinished deletions, oldest first.
     pub(crate) fn pending(&self, module: &str) -> Vec<Deletion> {
         self.pending.values().filter(|deletion| deletion.module == module).cloned().collect()
@@ -167,6 +195,25 @@ mod tests {
         tombstones.apply(3, deletion("acme/", 1, DeletionState::Released));
         assert!(!tombstones.covers("tickets", "*", b"acme/us/1") && tombstones.covers("tickets", "*", b"acme/eu/1"));
         assert!(tombstones.pending("tickets").is_empty());
+    }
+
+    #[test]
+    fn later_deletion_leaves_the_keys_of_earlier_ones_alone() {
+        let mut tombstones = Tombstones::default();
+        tombstones.apply(1, deletion("a/b/c/", 1, DeletionState::Done));
+        tombstones.apply(2, deletion("a/b/", 2, DeletionState::Pending(DeletionMode::RunHooks)));
+        tombstones.apply(3, deletion("a/d/", 3, DeletionState::Released));
+        tombstones.apply(5, deletion("a/e/", 5, DeletionState::Done));
+        for (prefix, needs_hook, ranges) in [
+            ("a/", true, vec!["a/".."a/b/", "a/b0".."a0"]),
+            ("a/b/x/", true, vec![]),
+            ("a/c/", false, vec!["a/c/".."a/c0"]),
+        ] {
+            let later = deletion(prefix, 4, DeletionState::Pending(DeletionMode::DiscardCalls));
+            let ranges: Vec<Range<Vec<u8>>> = ranges.into_iter().map(|it| it.start.into()..it.end.into()).collect();
+            assert_eq!(tombstones.newly_deleted_keys(&later), ranges, "{prefix}");
+            assert_eq!(tombstones.needs_hook(&later), needs_hook, "{prefix}");
+        }
     }
 
     #[test]

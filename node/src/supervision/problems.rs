@@ -70,8 +70,15 @@ impl Problem {
     ];
 
     /// The problems that concern stored data, rather than the ability of a node to run the module.
-    pub(crate) const DATA: &[Self] =
-        &[Self::Index, Self::DeadLetters, Self::Backlog, Self::LargeEntity, Self::IndexBuild, Self::StoreGrowth];
+    pub(crate) const DATA: &[Self] = &[
+        Self::Index,
+        Self::Deletion,
+        Self::DeadLetters,
+        Self::Backlog,
+        Self::LargeEntity,
+        Self::IndexBuild,
+        Self::StoreGrowth,
+    ];
 
     /// Returns the name used in events and metric labels. These values are stable, since scripts may depend on them.
     pub(crate) fn kind(self) -> &'static str {

@@ -166,13 +166,13 @@ async fn deletion_can_keep_undelivered_calls(engine: Engine) {
     let Reader { queries, deleter, .. } = rig.reader("n1").await;
     cluster.move_module("cards", "n1").await;
     cluster.pause("Cards/Edit").await;
-    for sender in ["kept/1", "dropped/1"] {
+    for sender in ["acme/kept/1", "acme/1", "acme/z"] {
         let outside = Op::Send(format!("from-{sender}"), vec![push("farewell")]);
         let inside = Op::Send(format!("{sender}0"), vec![push("late")]);
         cards.edit(sender, &[push("line"), outside, inside]).await.unwrap();
     }
-    deleter.delete_keeping_calls("kept/").await.unwrap();
-    deleter.delete("dropped/").await.unwrap();
+    deleter.delete_keeping_calls("acme/kept/").await.unwrap();
+    deleter.delete("acme/").await.unwrap();
     cluster.wait_deleted().await;
     assert_eq!(count(&engine, "outpost_entities").await, 0);
 
@@ -181,7 +181,7 @@ async fn deletion_can_keep_undelivered_calls(engine: Engine) {
     cluster.resume("Cards/Edit").await;
     wait_for_count(&engine, "outpost_outbox", 0).await;
     let keys: Vec<String> = queries.keys("").await.unwrap().items.iter().map(|(key, _)| key.to_string()).collect();
-    assert_eq!(keys, ["from-kept/1"]);
+    assert_eq!(keys, ["from-acme/kept/1"]);
 }
 
 async fn receipts(queries: &Queries<Card>) -> Vec<String> {
@@ -233,6 +233,12 @@ async fn start_adding_hook(engine: &Engine) -> (TestCluster, CardClient, Arc<Car
 /// Checks that the deletion is stuck until the module moves to `n2`, and that the hook then has run once per card.
 async fn finish_with_hook(engine: &Engine, cluster: &TestCluster, rig: &CardRig, model: Model) {
     shown_for(cluster, "cards", "an `on_delete` hook that this version doesn't have").await;
+    cluster
+        .wait_until("a problem that doesn't block the rollout", |view| {
+            let problems = view.data_problems.join("\n");
+            if problems.contains("`on_delete` hook") { Ok(()) } else { Err(problems) }
+        })
+        .await;
     rig.is_hook_fixed.store(true, SeqCst);
     cluster.move_module("cards", "n2").await;
     cluster.wait_deleted().await;
@@ -247,8 +253,9 @@ async fn shard_without_the_hook_leaves_a_deletion_that_needs_it(engine: Engine) 
     let (cluster, cards, rig) = start_adding_hook(&engine).await;
     cluster.move_module("cards", "n1").await;
     cluster.pause("Cards/Edit").await;
-    let model = fill(&cards, "acme/", 10).await;
-    rig.reader("n2").await.deleter.delete("acme/").await.unwrap();
+    let model = fill(&cards, "acme/eu/", 10).await;
+    rig.reader("n2").await.deleter.delete("acme/eu/").await.unwrap();
+    rig.reader("n1").await.deleter.delete("acme/").await.unwrap();
     finish_with_hook(&engine, &cluster, &rig, model).await;
 }
 

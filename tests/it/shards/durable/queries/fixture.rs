@@ -202,6 +202,16 @@ impl CardRig {
         Module::new("reader", new).on_every_node()
     }
 
+    /// Returns a `cards` module that is registered without a factory.
+    pub(crate) fn entities_module(self: Arc<Self>) -> Module {
+        Module::entities("cards", move |outbox, broadcast, others| CardMethods {
+            rig: Arc::clone(&self),
+            outbox,
+            broadcast,
+            others,
+        })
+    }
+
     /// Returns a `cards` module that keeps its entities in memory.
     pub(crate) fn in_memory_module(self: &Arc<Self>) -> Module {
         let rig = Arc::clone(self);

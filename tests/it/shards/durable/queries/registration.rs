@@ -36,6 +36,7 @@ async fn invalid_declaration_fails_the_start() {
         (vec![owner("cards").collection(LINES)], "`lines` requires durable state"),
         (vec![owner("cards").readable_by(["reader"]), reader()], "only a module with durable entities"),
         (vec![durable_cards().on_delete::<(), u32>(|(), _| Ok(()))], "requires durable entities of type `u32`"),
+        (vec![CardRig::new(indexed).entities_module().on_delete::<(), Card>(|(), _| Ok(()))], "is a method of `()`"),
         (vec![durable_cards().readable_by(["typo"])], "module `typo` is not registered"),
         (vec![durable_cards(), reader()], "register it with `.readable_by([\"reader\"])`"),
         (vec![reader()], "no durable module has entities of type"),
