@@ -187,7 +187,7 @@ impl<T: 'static, P: IndexValue, V: CollectionValue> Collection<T, P, V> {
 
     pub(super) fn decoder(self) -> RowDecoder<(P, V)> {
         let versions = (self.versions)();
-        Arc::new(move |row: &RangeRow, value: &RowValue| decode(&versions, &row.entry, value))
+        Arc::new(move |row: &RangeRow, value: &RowValue| decode(&versions, &row.entry, value).map(Some))
     }
 
     fn encode(self, value: &V) -> Result<RowValue, EntityError> {

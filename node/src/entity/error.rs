@@ -26,6 +26,8 @@ pub(super) enum EntityError {
     OlderVersion { version: i64, oldest: i64 },
     #[error("panicked while decoding or upgrading the state: {0}")]
     Panicked(String),
+    #[error(transparent)]
+    Index(#[from] IndexError),
     #[error("entity is {size} bytes, which exceeds the limit of {limit}; split its state across multiple keys")]
     TooLarge { size: usize, limit: usize },
     #[error("the position of a row is not of type {0}; a collection with different positions needs a new name")]

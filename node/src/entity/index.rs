@@ -1,10 +1,12 @@
 //! The [`Index`] type, which declares how entities can be looked up.
 
-use std::{any::Any, fmt, sync::Arc};
+use std::{any::Any, collections::HashMap, fmt, sync::Arc};
 
+use outpost_proto::shard::Key;
 use tonic::Status;
 
 use super::{
+    metadata::IndexedValue,
     ordered::{self, IndexValue},
     value::{Entity, EntityState},
 };
@@ -14,11 +16,13 @@ use crate::{
         Module,
         data::{IndexDefinition, StateType},
     },
+    store::range_read::RangeRow,
 };
 
 /// A secondary index that maps entities with the state `T` to values of type `V`.
 ///
 /// Declare an index as a constant, register it with [`Module::index`], and read it through [`Queries`](crate::Queries).
+/// A query yields items of type `I`, which are `(key, state)` pairs unless the index was created with [`Index::items`].
 ///
 /// An entity's entries are written in the same transaction as its state, and only if they have changed. A query that
 /// starts after a call has returned therefore sees that call's changes, on any node.
@@ -39,7 +43,8 @@ use crate::{
 /// # Limits
 ///
 /// An entity can have up to 4,096 values in an index, or 256 in a unique one. Each is limited to 1,024 bytes, and their
-/// total to 512 KiB. A change that exceeds these limits is rolled back and fails with `INVALID_ARGUMENT`.
+/// total to 512 KiB. A change that exceeds these limits is rolled back. It fails with `INVALID_ARGUMENT` if one value is
+/// too large. Otherwise, it fails with `INTERNAL` and is reported by `outpost status`.
 ///
 /// # Examples
 ///
@@ -65,15 +70,20 @@ use crate::{
 /// assert_eq!(OPEN.values(&ticket), []);
 /// assert_eq!(TAGS.values(&ticket), ["billing"]);
 /// ```
-pub struct Index<T, V> {
+pub struct Index<T, V, I = (Key, T)> {
     pub(super) name: &'static str,
-    function: ValueFunction<T, V>,
+    function: ValueFunction<T, V, I>,
     pub(super) is_unique: bool,
 }
 
-enum ValueFunction<T, V> {
-    Optional(fn(&Entity<T>) -> Option<V>),
-    Many(fn(&Entity<T>) -> Vec<V>),
+/// Converts a whole entity to the item that a query yields.
+type ToItem<T, I> = fn(Key, T) -> I;
+type ItemsFunction<T, V, I> = fn(&Entity<T>) -> Vec<(V, I)>;
+
+enum ValueFunction<T, V, I> {
+    Optional(fn(&Entity<T>) -> Option<V>, ToItem<T, I>),
+    Many(fn(&Entity<T>) -> Vec<V>, ToItem<T, I>),
+    Items(ItemsFunction<T, V, I>),
 }
 
 impl<T, V: IndexValue> Index<T, V> {
@@ -81,14 +91,15 @@ impl<T, V: IndexValue> Index<T, V> {
     ///
     /// The name must consist of 1 to 63 ASCII letters, digits, `-` or `_`, and be unique within the module.
     pub const fn new(name: &'static str, value: fn(&Entity<T>) -> Option<V>) -> Self {
-        Self { name, function: ValueFunction::Optional(value), is_unique: false }
+        Self { name, function: ValueFunction::Optional(value, |key, state| (key, state)), is_unique: false }
     }
 
     /// Creates an index with any number of values per entity, such as its tags.
     ///
-    /// A query returns an entity once for each of its values that match.
+    /// A query returns an entity once for each of its values that match. To list things that are stored inside
+    /// entities, use [`Index::items`] instead.
     pub const fn many(name: &'static str, values: fn(&Entity<T>) -> Vec<V>) -> Self {
-        Self { name, function: ValueFunction::Many(values), is_unique: false }
+        Self { name, function: ValueFunction::Many(values, |key, state| (key, state)), is_unique: false }
     }
 
     /// Creates an index in which each value belongs to at most one entity, across all shards and nodes.
@@ -99,12 +110,12 @@ impl<T, V: IndexValue> Index<T, V> {
     /// Uniqueness is guaranteed once the index is complete. If existing entities share a value, the build doesn't
     /// finish until they have been changed, and `outpost status` names one of them.
     pub const fn unique(name: &'static str, value: fn(&Entity<T>) -> Option<V>) -> Self {
-        Self { name, function: ValueFunction::Optional(value), is_unique: true }
+        Self { name, function: ValueFunction::Optional(value, |key, state| (key, state)), is_unique: true }
     }
 
     /// Creates a [unique](Index::unique) index with any number of values per entity, such as a user's email addresses.
     pub const fn unique_many(name: &'static str, values: fn(&Entity<T>) -> Vec<V>) -> Self {
-        Self { name, function: ValueFunction::Many(values), is_unique: true }
+        Self { name, function: ValueFunction::Many(values, |key, state| (key, state)), is_unique: true }
     }
 
     /// Returns `true` if a call failed because another entity already has its value in this unique index.
@@ -126,17 +137,90 @@ impl<T, V: IndexValue> Index<T, V> {
         let violation = Status::from(CallError::UniqueViolation { index: self.name.to_owned() });
         error.code() == violation.code() && error.message() == violation.message()
     }
+}
+
+impl<T, V: IndexValue, I> Index<T, V, I> {
+    /// Creates an index over the items inside entities, such as the bookings of a room or the lines of an order.
+    ///
+    /// The function returns a `(value, item)` pair for each item. A query yields the matching items instead of their
+    /// entities, and its limit, filters, count and page tokens all refer to items.
+    ///
+    /// Only the values are stored. Items are computed from the state when they are read, so changing their type doesn't
+    /// rebuild the index. In return, each item counts as its entire entity toward the 2 MiB limit of a page.
+    ///
+    /// Items of one entity can share a value, provided that the function returns them in a stable order. If one of them is
+    /// added or removed between two pages, another can be repeated or skipped. End the value with an ID to prevent that.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use outpost::{Page, prelude::*};
+    /// # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+    /// # struct Booking { guest: String, start: u64 }
+    /// # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+    /// # struct Room { bookings: std::collections::BTreeMap<u32, Booking> }
+    ///
+    /// const BY_GUEST: Index<Room, (String, u64), Booking> = Index::items("by-guest", |room| {
+    ///     room.bookings.values().map(|it| ((it.guest.clone(), it.start), it.clone())).collect()
+    /// });
+    ///
+    /// async fn my_bookings(rooms: &Queries<Room>, guest: &str, token: &str) -> Result<Page<Booking>, Status> {
+    ///     rooms.index(BY_GUEST).prefix(guest).descending().limit(20).after(token).await
+    /// }
+    /// ```
+    pub const fn items(name: &'static str, items: ItemsFunction<T, V, I>) -> Self {
+        Self { name, function: ValueFunction::Items(items), is_unique: false }
+    }
 
     /// Returns the values that the index has for an entity. This is mainly useful in unit tests.
     pub fn values(&self, entity: &Entity<T>) -> Vec<V> {
         match self.function {
-            ValueFunction::Optional(value) => value(entity).into_iter().collect(),
-            ValueFunction::Many(values) => values(entity),
+            ValueFunction::Optional(value, _) => value(entity).into_iter().collect(),
+            ValueFunction::Many(values, _) => values(entity),
+            ValueFunction::Items(items) => items(entity).into_iter().map(|(value, _)| value).collect(),
+        }
+    }
+
+    fn encode(&self, values: &[V]) -> Vec<Vec<u8>> {
+        let mut encoded: Vec<_> = values.iter().map(ordered::encode).collect();
+        if matches!(self.function, ValueFunction::Items(_)) {
+            number_duplicates(&mut encoded);
+        }
+        encoded
+    }
+
+    /// Returns the item that an entry refers to, given its entity's state. This runs module code, which may panic.
+    ///
+    /// Returns `None` if the entry was written by a version with a different function, and has yet to be corrected.
+    pub(super) fn item(&self, row: &RangeRow, state: T) -> Option<I> {
+        let key = row.key.clone();
+        match self.function {
+            ValueFunction::Optional(_, to_item) | ValueFunction::Many(_, to_item) => Some(to_item(key, state)),
+            ValueFunction::Items(items) => {
+                let stored = IndexedValue::of_entry(&row.entry, &key)?;
+                let (values, mut items): (Vec<V>, Vec<I>) =
+                    items(&Entity::restored(key, state.into())).into_iter().unzip();
+                let position = self.encode(&values).iter().position(|value| value == stored)?;
+                Some(items.swap_remove(position))
+            }
         }
     }
 
     pub(super) fn definition(&self) -> String {
         format!("{}{}", if self.is_unique { "unique " } else { "" }, ordered::describe::<V>())
+    }
+}
+
+/// Makes equal values distinct, so that each of their items gets its own entry.
+fn number_duplicates(values: &mut [Vec<u8>]) {
+    let mut counts: HashMap<Vec<u8>, u32> = HashMap::new();
+    for value in values {
+        let count = counts.entry(value.clone()).or_default();
+        if *count > 0 {
+            value.push(ordered::DUPLICATE);
+            value.extend(count.to_be_bytes());
+        }
+        *count += 1;
     }
 }
 
@@ -146,7 +230,7 @@ impl Module {
     /// The module fails to start unless it is durable and its factory has an [`Entities`](crate::Entities) or
     /// [`DurableMap`](crate::DurableMap) parameter with the state type `T`.
     #[must_use]
-    pub fn index<T: EntityState, V: IndexValue>(mut self, index: Index<T, V>) -> Self {
+    pub fn index<T: EntityState, V: IndexValue, I: 'static>(mut self, index: Index<T, V, I>) -> Self {
         self.data.indexes.push(IndexDefinition {
             name: index.name,
             state_type: StateType::of::<T>(),
@@ -155,30 +239,30 @@ impl Module {
             components: V::KINDS,
             values: Arc::new(move |entity: &dyn Any| {
                 let entity = entity.downcast_ref().expect("the state type is validated at startup");
-                index.values(entity).iter().map(ordered::encode).collect()
+                index.encode(&index.values(entity))
             }),
         });
         self
     }
 }
 
-impl<T, V> Clone for Index<T, V> {
+impl<T, V, I> Clone for Index<T, V, I> {
     fn clone(&self) -> Self {
         *self
     }
 }
 
-impl<T, V> Copy for Index<T, V> {}
+impl<T, V, I> Copy for Index<T, V, I> {}
 
-impl<T, V> Clone for ValueFunction<T, V> {
+impl<T, V, I> Clone for ValueFunction<T, V, I> {
     fn clone(&self) -> Self {
         *self
     }
 }
 
-impl<T, V> Copy for ValueFunction<T, V> {}
+impl<T, V, I> Copy for ValueFunction<T, V, I> {}
 
-impl<T, V> fmt::Debug for Index<T, V> {
+impl<T, V, I> fmt::Debug for Index<T, V, I> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Index").field("name", &self.name).field("is_unique", &self.is_unique).finish_non_exhaustive()
     }

@@ -1,6 +1,12 @@
 //! The [`Queries`] factory parameter.
 
-use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    marker::PhantomData,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use outpost_proto::shard::{AsKey, Key, MAX_KEY};
@@ -8,7 +14,7 @@ use tonic::Status;
 
 use super::{
     collection::{Collection, CollectionValue},
-    error::QueryError,
+    error::{IndexError, QueryError},
     follow,
     index::Index,
     model::{EntityModel, VisibleModels},
@@ -20,6 +26,7 @@ use super::{
     versions::Versions,
 };
 use crate::{
+    context::panics::panic_text,
     module::{FactoryInputs, Module, Parameter, Requirements, data::StateType},
     state::format::StateFormat,
     store::{batch::RowValue, range_read::RangeRow},
@@ -69,20 +76,25 @@ impl<T: EntityState> Queries<T> {
         Self { model: None, _state: PhantomData }
     }
 
-    /// Starts a query over an index, which yields `(key, state)` pairs.
-    pub fn index<V: IndexValue>(&self, index: Index<T, V>) -> Query<(Key, T), V> {
+    /// Starts a query over an index, which yields `(key, state)` pairs or the index's [items](Index::items).
+    pub fn index<V: IndexValue, I: Send + Sync + 'static>(&self, index: Index<T, V, I>) -> Query<I, V> {
         let plan = self.model().and_then(|model| {
             let definition = index.definition();
             let found = model.declared.iter().find(|it| it.name == index.name && *it.definition == *definition);
             let found = found.ok_or(QueryError::Undeclared { kind: "index", name: index.name })?;
             Ok(QueryPlan::index(model, found))
         });
-        Query::new(plan, self.decoder())
+        let decoder = self.decoder(move |row, state| {
+            catch_unwind(AssertUnwindSafe(|| index.item(row, state)))
+                .map_err(|panic| IndexError::Panicked { name: index.name, message: panic_text(&*panic) })
+        });
+        Query::new(plan, decoder)
     }
 
     /// Returns the key and state of the entity that has `value` in a unique index.
     ///
-    /// If the index is not unique, this returns the matching entity with the lowest key.
+    /// If the index is not unique, this returns the matching entity with the lowest key. For [`Index::items`], it returns
+    /// the first matching item.
     ///
     /// # Errors
     ///
@@ -91,7 +103,11 @@ impl<T: EntityState> Queries<T> {
     /// # Cancel safety
     ///
     /// This method is cancel safe.
-    pub async fn find<V: IndexValue>(&self, index: Index<T, V>, value: &V) -> Result<Option<(Key, T)>, Status> {
+    pub async fn find<V: IndexValue, I: Send + Sync + 'static>(
+        &self,
+        index: Index<T, V, I>,
+        value: &V,
+    ) -> Result<Option<I>, Status> {
         self.index(index).only(value).await
     }
 
@@ -197,7 +213,7 @@ impl<T: EntityState> Queries<T> {
             let prefix = checked_key(prefix)?;
             Ok(QueryPlan::keys(model, prefix.as_bytes()))
         });
-        Query::new(plan, self.decoder())
+        Query::new(plan, self.decoder(|row, state| Ok(Some((row.key.clone(), state)))))
     }
 
     /// Starts a query over the committed rows of one entity's collection, which yields `(position, value)` pairs.
@@ -269,11 +285,14 @@ impl<T: EntityState> Queries<T> {
         self.model.as_ref().ok_or(QueryError::NoStore)
     }
 
-    fn decoder(&self) -> RowDecoder<(Key, T)> {
+    fn decoder<I>(
+        &self,
+        to_item: impl Fn(&RangeRow, T) -> Result<Option<I>, IndexError> + Send + Sync + 'static,
+    ) -> RowDecoder<I> {
         let versions = self.model.as_ref().and_then(|model| Arc::clone(&model.versions).downcast().ok());
         let versions: Arc<Versions<T>> = versions.unwrap_or_default();
         Arc::new(move |row: &RangeRow, value: &RowValue| {
-            Ok((row.key.clone(), versions.read_known_fields(value.version, StateFormat::Json, &value.json)?))
+            Ok(to_item(row, versions.read_known_fields(value.version, StateFormat::Json, &value.json)?)?)
         })
     }
 }

@@ -29,6 +29,10 @@ pub(super) fn row_size(change: &EntityChange) -> usize {
     change.row.as_ref().map_or(0, |row| row.state.len() + row.reminders.len())
 }
 
+fn describe(size: usize) -> String {
+    format!("{} KiB (limit: {} KiB)", size >> 10, MAX_ROW >> 10)
+}
+
 /// Returns an error if `change` exceeds the size limit.
 pub(super) fn check(change: &EntityChange) -> Result<(), EntityError> {
     match row_size(change) {
@@ -48,8 +52,8 @@ pub(super) struct SizeTracker {
 #[derive(Debug, Default)]
 struct KnownSizes {
     large: BTreeMap<Key, usize>,
-    /// Key, size and time of the most recent write that exceeded the limit.
-    rejected: Option<(Key, usize, Instant)>,
+    /// Description and time of the most recent write that exceeded a limit.
+    rejected: Option<(String, Instant)>,
 }
 
 impl SizeTracker {
@@ -80,22 +84,28 @@ impl SizeTracker {
             self.record(&change.key, row_size(change));
             return Ok(());
         };
+        let size = describe(row_size(change));
+        self.report_rejection(format!("rejected a write that would grow entity {:?} to {size}", change.key));
+        Err(error)
+    }
+
+    /// Reports a write that has failed because its entity is too large, until the report expires.
+    pub(super) fn report_rejection(&self, summary: String) {
         let mut known = self.known.lock();
-        known.rejected = Some((change.key.clone(), row_size(change), Instant::now()));
+        known.rejected = Some((summary, Instant::now()));
         self.report(&known);
         self.on_rejection.notify_one();
-        Err(error)
     }
 
     /// Clears reports of rejected writes as they expire. Never returns.
     pub(super) async fn expire_rejections(&self) {
         loop {
             self.on_rejection.notified().await;
-            let Some((.., at)) = self.known.lock().rejected.clone() else { continue };
+            let Some((_, at)) = self.known.lock().rejected.clone() else { continue };
             sleep_until(at + REJECTION_REPORT_DURATION).await;
             let mut known = self.known.lock();
             // Keep the report if there has been another rejection in the meantime.
-            known.rejected.take_if(|(.., last)| *last == at);
+            known.rejected.take_if(|(_, last)| *last == at);
             self.report(&known);
         }
     }
@@ -105,13 +115,11 @@ impl SizeTracker {
         let shard = self.context.module();
         let largest = known.large.iter().max_by_key(|(_, size)| **size);
         let summary = match (&known.rejected, largest) {
-            (Some((key, size, _)), _) => {
-                format!("rejected a write that would grow entity {key:?} to {} KiB", size >> 10)
-            }
-            (None, Some((key, size))) => format!("entity {key:?} is {} KiB", size >> 10),
+            (Some((summary, _)), _) => summary.clone(),
+            (None, Some((key, size))) => format!("entity {key:?} is {}", describe(*size)),
             (None, None) => return supervisor.resolve_problem(Problem::LargeEntity, shard),
         };
-        let text = format!("{summary} (limit: {} KiB); split its state across multiple keys", MAX_ROW >> 10);
+        let text = format!("{summary}; split its state across multiple keys");
         supervisor.report_problem(Problem::LargeEntity, shard, &text);
     }
 }

@@ -287,7 +287,14 @@ impl EntityStorage {
         let values = match self.indexed_values(entity, previous) {
             Ok(values) => values,
             Err(error @ IndexError::Panicked { .. }) => return Err(self.unsavable(entity.key(), &error)),
-            Err(error) => return Err(CallError::InvalidIndexValue(error.to_string())),
+            Err(error @ IndexError::ValueTooLarge { .. }) => {
+                return Err(CallError::InvalidIndexValue(error.to_string()));
+            }
+            // The entity has outgrown the index, which the caller can do nothing about.
+            Err(error @ (IndexError::TooManyValues { .. } | IndexError::ValuesTooLarge { .. })) => {
+                self.sizes.report_rejection(format!("rejected a write to {:?}: {error}", entity.key()));
+                return Err(self.unsavable(entity.key(), &error));
+            }
         };
         let prepared = encode(entity, values, codec).map_err(|error| self.unsavable(entity.key(), &error))?;
         self.sizes.admit(&prepared.change).map_err(|error| self.unsavable(entity.key(), &error))?;
