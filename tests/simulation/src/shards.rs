@@ -385,10 +385,11 @@ pub struct RollbackStats {
     pub reports: u64,
 }
 
-/// Returns `true` if every event has been delivered or is blocked by a dead letter.
+/// Returns `true` if every event and reminder has been delivered or is blocked by a dead letter.
 #[must_use]
 pub fn is_delivered() -> bool {
     (0..KEYS).all(|key| simulation::first_entry(VAULT, &Key::new(&key)) != Some(simulation::EntryStatus::Due))
+        && missing_reminder().is_none()
 }
 
 /// Checks that the twin of `key` contains the entries of its list exactly once and in order.
@@ -428,13 +429,19 @@ pub fn last_check(is_rollback_unnoticed: bool) {
         for key in 0..KEYS {
             check_twin(key, &notes.undelivered, is_rollback_unnoticed);
         }
-        for entry in notes.promised.iter().filter(|entry| !notes.lost.contains(&entry.id)) {
-            let KeyedEntry { key, id, .. } = echo(entry);
-            if !stored_list(key).contains(&id) && !is_dead_reminder(key, &id) {
-                book::violation("reminders fire", format!("key {key} is missing {id}"));
-            }
-        }
     });
+    if let Some(KeyedEntry { key, id, .. }) = missing_reminder() {
+        book::violation("reminders fire", format!("key {key} is missing {id}"));
+    }
+}
+
+/// Returns the request of an acknowledged reminder that has neither fired nor been dead-lettered.
+fn missing_reminder() -> Option<KeyedEntry> {
+    let lists: Vec<List> = (0..KEYS).map(stored_list).collect();
+    NOTES.with_borrow(|notes| {
+        let mut requests = notes.promised.iter().filter(|entry| !notes.lost.contains(&entry.id)).map(echo);
+        requests.find(|it| !lists[it.key as usize].contains(&it.id) && !is_dead_reminder(it.key, &it.id))
+    })
 }
 
 /// Returns `true` if the reminder that appends `id` was dead-lettered after being interrupted by two crashes.
