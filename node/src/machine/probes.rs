@@ -21,6 +21,7 @@ pub(crate) struct HopInfo {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 #[cfg_attr(not(outpost_simulation), expect(unreachable_pub, reason = "only exported in simulation builds"))]
+#[cfg_attr(not(any(outpost_simulation, feature = "sqlite")), expect(dead_code, reason = "SQLite checks some rules"))]
 pub enum SafetyRule {
     /// Failover waits until the previous owner's lease has expired.
     FailoverWaitsForLease,
