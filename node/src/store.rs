@@ -32,6 +32,7 @@ mod deletions;
 pub(crate) mod dialect;
 pub(crate) mod engine;
 pub(crate) mod entry;
+pub(crate) mod entry_list;
 mod envelope;
 mod expiry;
 pub(crate) mod fence;

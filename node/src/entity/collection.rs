@@ -1,7 +1,8 @@
 //! The [`Collection`] type, which gives each entity ordered rows that are stored separately from its state.
 
-use std::{fmt, marker::PhantomData, ops::RangeBounds, sync::Arc};
+use std::{any::TypeId, fmt, marker::PhantomData, ops::RangeBounds, sync::Arc};
 
+use outpost_proto::shard::Key;
 use serde::{Serialize, de::DeserializeOwned};
 use tonic::Status;
 
@@ -34,6 +35,7 @@ use crate::{
 ///
 /// The methods of this type are for use inside an entity's own methods, and see the writes of the current transaction.
 /// To read or [follow](crate::Queries::follow) a collection from anywhere else, use [`Queries`](crate::Queries).
+/// To find rows across all entities, add an [index](crate::Index::rows).
 ///
 /// # Limits
 ///
@@ -231,6 +233,7 @@ impl Module {
         mut self,
         collection: Collection<T, P, V>,
     ) -> Self {
+        let versions = (collection.versions)();
         self.data.collections.push(CollectionDefinition {
             name: collection.name,
             state_type: StateType::of::<T>(),
@@ -240,6 +243,11 @@ impl Module {
             upgrade: Arc::new(move |position: &[u8], value: &RowValue| -> Result<RowValue, BoxError> {
                 let (_, value) = decode::<P, V>(&(collection.versions)(), position, value)?;
                 Ok(collection.encode(&value)?)
+            }),
+            row_type: TypeId::of::<(Key, P, V)>(),
+            decode: Arc::new(move |key, position, value| {
+                let (position, value) = decode::<P, V>(&versions, position, value)?;
+                Ok(Box::new((key.clone(), position, value)))
             }),
         });
         self

@@ -5,11 +5,14 @@
 
 use std::{
     any::{Any, TypeId, type_name},
-    panic::{AssertUnwindSafe, catch_unwind},
+    panic::AssertUnwindSafe,
     sync::{Arc, Weak},
+    time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use outpost_proto::shard::Key;
+use tokio::time::timeout;
 use tonic::Status;
 
 use super::{
@@ -28,12 +31,31 @@ use crate::{
     },
 };
 
+/// Maximum time that a hook can run for one entity.
+const HOOK_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// An `async fn(&S, &mut Entity<T>) -> Result<(), Status>`. Unlike `AsyncFn`, this requires a `Send` future.
+pub trait DeleteMethod<'a, S: 'a, T: 'a>:
+    Fn(&'a S, &'a mut Entity<T>) -> <Self as DeleteMethod<'a, S, T>>::Future + Send + Sync + 'static
+{
+    /// The future that the method returns.
+    type Future: Future<Output = Result<(), Status>> + Send + 'a;
+}
+
+impl<'a, S: 'a, T: 'a, F, Fut> DeleteMethod<'a, S, T> for F
+where
+    F: Fn(&'a S, &'a mut Entity<T>) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = Result<(), Status>> + Send + 'a,
+{
+    type Future = Fut;
+}
+
 impl Module {
-    /// Runs a method of the service on each entity that is removed by a [prefix deletion](crate::PrefixDeleter).
+    /// Runs an async method of the service on each entity that is removed by a [prefix deletion](crate::PrefixDeleter).
     ///
     /// Use this to send refunds or to release resources when a tenant is deleted. The hook sees the entity's final
-    /// state, and the calls and events that it sends are committed together with the removal. Its other changes are
-    /// discarded. It can run more than once, so it must not have other side effects. It doesn't run for
+    /// state and collections, and the calls and events that it sends are committed together with the removal. Its other
+    /// changes are discarded. It can run more than once, so it must not have other side effects. It doesn't run for
     /// [`Entity::delete`], when an entity expires, or when an operator deletes a single key.
     ///
     /// A deletion never discards the undelivered calls of a module that has a hook. If you roll back to a version without
@@ -49,8 +71,9 @@ impl Module {
     ///
     /// # Errors
     ///
-    /// If the hook fails or panics, or the state cannot be decoded, the entity is kept and the deletion is retried.
-    /// `outpost status` reports the error. The module doesn't start unless it is durable and its service is an `S`.
+    /// If the hook fails, panics or takes more than a minute, or if the state cannot be decoded, the entity is kept and
+    /// the deletion is retried. `outpost status` reports the error. The module doesn't start unless it is durable and its
+    /// service is an `S`.
     ///
     /// # Examples
     ///
@@ -63,7 +86,7 @@ impl Module {
     /// struct Orders(Outbox<PaymentHandle>);
     ///
     /// impl Orders {
-    ///     fn refund(&self, order: &mut Entity<Order>) -> Result<(), Status> {
+    ///     async fn refund(&self, order: &mut Entity<Order>) -> Result<(), Status> {
     ///         for payment in order.payments.clone() {
     ///             self.0.send(order, PaymentCall::refund(&payment))?;
     ///         }
@@ -76,14 +99,14 @@ impl Module {
     /// }
     /// ```
     #[must_use]
-    pub fn on_delete<S: 'static, T: EntityState>(mut self, hook: fn(&S, &mut Entity<T>) -> Result<(), Status>) -> Self {
+    pub fn on_delete<S: 'static, T: EntityState>(mut self, hook: impl for<'a> DeleteMethod<'a, S, T>) -> Self {
         self.data.delete_hooks.push(DeleteHook {
             state_type: StateType::of::<T>(),
             service_type: TypeId::of::<KeyedParts<S>>(),
             service_name: type_name::<S>(),
             run: Arc::new(move |service, entity| {
                 let service: &KeyedParts<S> = service.downcast_ref().expect("the service is validated at activation");
-                hook(&service.methods, entity.downcast_mut().expect("the state type is validated at startup"))
+                hook(&service.methods, entity.downcast_mut().expect("the state type is validated at startup")).boxed()
             }),
         });
         self
@@ -109,7 +132,15 @@ impl EntityRuntime {
         }
         for hook in &storage.model.delete_hooks {
             let service = self.service_of(hook)?;
-            match catch_unwind(AssertUnwindSafe(|| (hook.run)(&*service, entity.as_any_mut()))) {
+            let run = AssertUnwindSafe(async {
+                // The arguments are not `Send`, so they must not be temporaries of the statement that awaits.
+                let future = (hook.run)(&*service, entity.as_any_mut());
+                future.await
+            });
+            let Ok(result) = timeout(HOOK_TIMEOUT, run.catch_unwind()).await else {
+                return Err(format!("`on_delete` timed out after {HOOK_TIMEOUT:?} for {key:?}").into());
+            };
+            match result {
                 Ok(Ok(())) => {}
                 Ok(Err(status)) => return Err(format!("`on_delete` failed for {key:?}: {}", status.message()).into()),
                 Err(panic) => return Err(format!("`on_delete` panicked for {key:?}: {}", panic_text(&*panic)).into()),

@@ -28,6 +28,8 @@ pub(super) enum EntityError {
     Panicked(String),
     #[error(transparent)]
     Index(#[from] IndexError),
+    #[error(transparent)]
+    Row(BoxError),
     #[error("entity is {size} bytes, which exceeds the limit of {limit}; split its state across multiple keys")]
     TooLarge { size: usize, limit: usize },
     #[error("the position of a row is not of type {0}; a collection with different positions needs a new name")]

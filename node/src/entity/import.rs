@@ -179,7 +179,7 @@ fn decode(entities: &EntityRuntime, stored: &StoredEntity) -> Result<ImportedEnt
     let reminders = SavedReminders::decode(&*stored.reminders).map_err(EntityError::from)?.reminders;
     entity.restore_reminders(reminders);
     let values = model.map(|model| model.values_of(entity.as_any())).transpose()?.unwrap_or_default();
-    sizes::check(&storage::encode(&mut entity, values, codec)?.change)?;
+    sizes::check(&storage::encode(&mut entity, values, model, codec)?.change)?;
     Ok(ImportedEntity { entity: Some(entity), rows: decode_rows(model, stored)? })
 }
 

@@ -1,11 +1,17 @@
 //! The [`Index`] type, which declares how entities can be looked up.
 
-use std::{any::Any, collections::HashMap, fmt, sync::Arc};
+use std::{
+    any::{Any, TypeId},
+    collections::HashMap,
+    fmt,
+    sync::Arc,
+};
 
 use outpost_proto::shard::Key;
 use tonic::Status;
 
 use super::{
+    collection::{Collection, CollectionValue},
     metadata::IndexedValue,
     ordered::{self, IndexValue},
     value::{Entity, EntityState},
@@ -14,7 +20,7 @@ use crate::{
     context::error::CallError,
     module::{
         Module,
-        data::{IndexDefinition, StateType},
+        data::{IndexDefinition, IndexedCollection, StateType},
     },
     store::range_read::RangeRow,
 };
@@ -22,7 +28,8 @@ use crate::{
 /// A secondary index that maps entities with the state `T` to values of type `V`.
 ///
 /// Declare an index as a constant, register it with [`Module::index`], and read it through [`Queries`](crate::Queries).
-/// A query yields items of type `I`, which are `(key, state)` pairs unless the index was created with [`Index::items`].
+/// A query yields items of type `I`, which are `(key, state)` pairs unless the index was created with [`Index::items`] or
+/// [`Index::rows`].
 ///
 /// An entity's entries are written in the same transaction as its state, and only if they have changed. A query that
 /// starts after a call has returned therefore sees that call's changes, on any node.
@@ -84,6 +91,8 @@ enum ValueFunction<T, V, I> {
     Optional(fn(&Entity<T>) -> Option<V>, ToItem<T, I>),
     Many(fn(&Entity<T>) -> Vec<V>, ToItem<T, I>),
     Items(ItemsFunction<T, V, I>),
+    /// Indexes the rows of the collection with this name.
+    Rows(&'static str, fn(&I) -> Option<V>),
 }
 
 impl<T, V: IndexValue> Index<T, V> {
@@ -139,6 +148,42 @@ impl<T, V: IndexValue> Index<T, V> {
     }
 }
 
+impl<T, V: IndexValue, P: IndexValue, R: CollectionValue> Index<T, V, (Key, P, R)> {
+    /// Creates an index over the rows of a [`Collection`] in all entities. Return `None` to leave a row out.
+    ///
+    /// The function takes the entity's key, the row's position and the row itself, and a query yields the same tuple.
+    /// Rows that have the same value are ordered arbitrarily across entities, and by position within one.
+    ///
+    /// Unlike with [`Index::items`], an entity can have any number of rows, and neither a write nor a query gets slower
+    /// as it grows. In return, a transaction that writes or removes a row before the end of the collection first waits
+    /// for the entity's previous commit and reads the row's old entries. Appending a row needs neither.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use outpost::{Key, Page, prelude::*};
+    /// # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+    /// # struct Show {}
+    /// # #[derive(serde::Serialize, serde::Deserialize)]
+    /// # struct Booking { guest: String, created: u64 }
+    ///
+    /// const BOOKINGS: Collection<Show, u64, Booking> = Collection::new("bookings");
+    /// const BY_GUEST: Index<Show, (String, u64), (Key, u64, Booking)> =
+    ///     Index::rows("by-guest", BOOKINGS, |(_show, _number, it)| Some((it.guest.clone(), it.created)));
+    ///
+    /// async fn my_bookings(shows: &Queries<Show>, guest: &str) -> Result<Page<(Key, u64, Booking)>, Status> {
+    ///     shows.index(BY_GUEST).prefix(guest).descending().limit(20).await
+    /// }
+    /// ```
+    pub const fn rows(
+        name: &'static str,
+        collection: Collection<T, P, R>,
+        value: fn(&(Key, P, R)) -> Option<V>,
+    ) -> Self {
+        Self { name, function: ValueFunction::Rows(collection.name, value), is_unique: false }
+    }
+}
+
 impl<T, V: IndexValue, I> Index<T, V, I> {
     /// Creates an index over the items inside entities, such as the bookings of a room or the lines of an order.
     ///
@@ -172,12 +217,15 @@ impl<T, V: IndexValue, I> Index<T, V, I> {
         Self { name, function: ValueFunction::Items(items), is_unique: false }
     }
 
-    /// Returns the values that the index has for an entity. This is mainly useful in unit tests.
+    /// Returns the values that the index has for an entity's state. This is mainly useful in unit tests.
+    ///
+    /// An index over [rows](Index::rows) has none.
     pub fn values(&self, entity: &Entity<T>) -> Vec<V> {
         match self.function {
             ValueFunction::Optional(value, _) => value(entity).into_iter().collect(),
             ValueFunction::Many(values, _) => values(entity),
             ValueFunction::Items(items) => items(entity).into_iter().map(|(value, _)| value).collect(),
+            ValueFunction::Rows(..) => Vec::new(),
         }
     }
 
@@ -203,11 +251,25 @@ impl<T, V: IndexValue, I> Index<T, V, I> {
                 let position = self.encode(&values).iter().position(|value| value == stored)?;
                 Some(items.swap_remove(position))
             }
+            ValueFunction::Rows(..) => None,
         }
     }
 
     pub(super) fn definition(&self) -> String {
-        format!("{}{}", if self.is_unique { "unique " } else { "" }, ordered::describe::<V>())
+        let values = ordered::describe::<V>();
+        match self.function {
+            ValueFunction::Rows(collection, _) => format!("{values} of the rows in {collection}"),
+            _ if self.is_unique => format!("unique {values}"),
+            _ => values,
+        }
+    }
+
+    pub(super) fn collection(&self) -> Option<IndexedCollection>
+    where
+        I: 'static,
+    {
+        let ValueFunction::Rows(name, _) = self.function else { return None };
+        Some(IndexedCollection { name, row_type: TypeId::of::<I>() })
     }
 }
 
@@ -237,9 +299,13 @@ impl Module {
             is_unique: index.is_unique,
             definition: index.definition().into(),
             components: V::KINDS,
-            values: Arc::new(move |entity: &dyn Any| {
-                let entity = entity.downcast_ref().expect("the state type is validated at startup");
-                index.encode(&index.values(entity))
+            collection: index.collection(),
+            values: Arc::new(move |indexed: &dyn Any| {
+                const VALIDATED: &str = "the indexed type is validated at startup";
+                if let ValueFunction::Rows(_, value) = index.function {
+                    return index.encode(value(indexed.downcast_ref().expect(VALIDATED)).as_slice());
+                }
+                index.encode(&index.values(indexed.downcast_ref().expect(VALIDATED)))
             }),
         });
         self

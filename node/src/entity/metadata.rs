@@ -15,6 +15,7 @@ use crate::{
     machine::probes::{self, SafetyRule},
     store::{
         batch::{CollectionEdits, IndexAction, IndexEdit, RowEdit, RowValue},
+        entry_list::COLLECTIONS_ID_LEN,
         index_stamps::KEY_INDEX,
     },
 };
@@ -39,6 +40,9 @@ pub(super) struct EntityMetadata {
     /// The ID of an import that has not written all of the entity's rows yet. Empty otherwise.
     #[prost(bytes = "vec", tag = "6")]
     pub(super) unfinished_import: Vec<u8>,
+    /// Whether any row under `collections_id` may have index entries.
+    #[prost(bool, tag = "7")]
+    pub(super) has_entry_lists: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
@@ -65,7 +69,7 @@ impl IndexedValue {
     }
 
     fn edit(&self, key: &Key, action: IndexAction) -> IndexEdit {
-        IndexEdit { name: self.index.clone(), entry: self.entry(key), action }
+        IndexEdit { name: self.index.clone(), entry: self.entry(key), action, row: None }
     }
 }
 
@@ -112,7 +116,7 @@ impl EntityMetadata {
         let mut edits = Vec::new();
         if self.is_listed != new.is_listed {
             let action = if new.is_listed { IndexAction::Add } else { IndexAction::Remove };
-            edits.push(IndexEdit { name: KEY_INDEX.to_owned(), entry: key.as_bytes().to_vec(), action });
+            edits.push(IndexEdit { name: KEY_INDEX.to_owned(), entry: key.as_bytes().to_vec(), action, row: None });
         }
         for value in &self.values {
             if !new.contains(value) && !probes::is_broken(SafetyRule::IndexFollowsState) {
@@ -132,6 +136,7 @@ impl EntityMetadata {
         if !pending.is_reset {
             self.collections_id.clone_from(&old.collections_id);
             self.unfinished_import.clone_from(&old.unfinished_import);
+            self.has_entry_lists |= old.has_entry_lists;
         }
         // An import replaces the rows, but must not make `push` reuse positions that followers have seen.
         if !pending.is_reset || (self.is_listed && pending.unfinished_import.is_some()) {
@@ -141,7 +146,7 @@ impl EntityMetadata {
             self.unfinished_import = id;
         }
         for (name, position) in pending.last_positions {
-            self.collections_id.get_or_insert_with(|| rand::random::<[u8; 16]>().to_vec());
+            self.collections_id.get_or_insert_with(|| rand::random::<[u8; COLLECTIONS_ID_LEN]>().to_vec());
             let last = self.last_positions.entry(name.to_owned()).or_default();
             if position > *last {
                 *last = position;
@@ -153,7 +158,8 @@ impl EntityMetadata {
                 rows.push(RowEdit { name, entry, value });
             }
         }
-        CollectionEdits { id: self.collections_id.clone(), is_new_id: self.collections_id != old.collections_id, rows }
+        let is_new_id = self.collections_id != old.collections_id;
+        CollectionEdits { id: self.collections_id.clone(), is_new_id, rows, index_edits: Vec::new() }
     }
 }
 

@@ -127,10 +127,15 @@ impl EntityModel {
         Err(QueryError::Undeclared { kind: "collection", name })
     }
 
-    /// Returns the sorted values of an `Entity<T>` in all indexes.
+    /// Returns the indexes over the entities' states, as opposed to their rows.
+    pub(super) fn state_indexes(&self) -> impl Iterator<Item = &IndexDefinition> {
+        self.indexes.iter().filter(|index| index.collection.is_none())
+    }
+
+    /// Returns the sorted values of an `Entity<T>` in all indexes over its state.
     pub(super) fn values_of(&self, entity: &dyn Any) -> Result<Vec<IndexedValue>, IndexError> {
         let mut values = Vec::new();
-        for index in &self.indexes {
+        for index in self.state_indexes() {
             add_values(index, entity, &mut values)?;
         }
         values.sort_unstable();
@@ -175,7 +180,7 @@ impl EntityModel {
     }
 }
 
-/// Appends the distinct values of an `Entity<T>` in one index. Appends nothing if it returns an error.
+/// Appends the distinct values of an `Entity<T>` or a row in one index. Appends nothing if it returns an error.
 pub(super) fn add_values(
     index: &IndexDefinition,
     entity: &dyn Any,
@@ -265,6 +270,7 @@ mod tests {
                 is_unique,
                 definition: "(integer)".into(),
                 components: &["integer"],
+                collection: None,
                 values: Arc::new(move |_| (0..count).map(|seat| seat.to_be_bytes().to_vec()).collect()),
             };
             assert_eq!(add_values(&index, &(), &mut Vec::new()).is_ok(), is_allowed, "{count} values");

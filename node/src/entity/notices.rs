@@ -20,7 +20,8 @@ use crate::{
         watcher::typed,
     },
     store::{
-        batch::{EntityChange, RowEdit},
+        batch::{EntityChange, IndexEdit, RowEdit},
+        entry_list::ENTRY_LISTS,
         index_stamps::KEY_INDEX,
         range_read::{RangeRead, RangeSource},
     },
@@ -43,6 +44,9 @@ pub(super) struct ChangeNotice {
     /// The first and last hash of the keys that a resync applies to.
     #[prost(uint32, repeated, tag = "4")]
     resync: Vec<u32>,
+    /// Whether the resync only applies to indexes over rows.
+    #[prost(bool, tag = "5")]
+    is_for_row_indexes: bool,
 }
 
 /// Reports that rows of a collection were written.
@@ -116,6 +120,15 @@ impl EntityModel {
             send_entry(&topic, &index_channel(&self.module, &value.index, &[]), &entry);
             send_entry(&topic, &index_channel(&self.module, &value.index, first_component(&value.value)), &entry);
         }
+        for IndexEdit { name, entry, .. } in &change.collections.index_edits {
+            send_entry(&topic, &index_channel(&self.module, name, &[]), entry);
+            send_entry(&topic, &index_channel(&self.module, name, first_component(entry)), entry);
+        }
+        // Discarding all rows doesn't read their entries, so any index over them may have changed anywhere.
+        if change.collections.is_new_id && before.has_entry_lists {
+            let notice = ChangeNotice { is_for_row_indexes: true, ..ChangeNotice::default() };
+            topic.send(&channel(&self.module, &[]), notice, None);
+        }
         if change.collections.is_new_id || !change.collections.rows.is_empty() {
             let channel = collections_channel(&self.module, key);
             if topic.has_listeners(&channel) {
@@ -149,6 +162,9 @@ fn collections_notice(committed: &CommittedChange<'_>) -> ChangeNotice {
     let mut collections = Vec::new();
     for rows in edits.rows.chunk_by(|one, other| one.name == other.name) {
         let name = rows[0].name;
+        if name == ENTRY_LISTS {
+            continue;
+        }
         let last = if has_rows { before } else { after }.last_positions.get(name).cloned().unwrap_or_default();
         let mut appended = Vec::new();
         for RowEdit { entry, value, .. } in rows {
@@ -174,6 +190,7 @@ pub(super) struct ChangeListener {
     resyncs: TopicSubscriber,
     /// The hash of the entity whose collection is read, or `None` for an index.
     hash: Option<u32>,
+    is_row_index: bool,
 }
 
 impl ChangeListener {
@@ -198,6 +215,7 @@ impl ChangeListener {
             changes: hub.subscribe(&topic, changes, Retention::All),
             resyncs: hub.subscribe(&topic, channel(&read.module, &[]), Retention::All),
             hash,
+            is_row_index: read.is_row_index(),
         }
     }
 
@@ -206,6 +224,9 @@ impl ChangeListener {
         poll_fn(|cx| {
             while let Poll::Ready(message) = self.resyncs.inbox.poll(cx) {
                 let resync = message.and_then(typed::<ChangeNotice>);
+                if resync.as_ref().is_ok_and(|notice| notice.is_for_row_indexes) && !self.is_row_index {
+                    continue;
+                }
                 match (resync.as_ref().map(|notice| &notice.resync[..]), self.hash) {
                     (Ok(&[first, last]), Some(hash)) if !(first..=last).contains(&hash) => {}
                     _ => return Poll::Ready(None),

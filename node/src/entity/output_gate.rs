@@ -157,9 +157,11 @@ impl OutputGate {
 
 impl ChangeGroup {
     fn size(&self) -> usize {
-        let rows = self.prepared.change.collections.rows.iter().map(|row| row.size() + ITEM_OVERHEAD);
+        let edits = &self.prepared.change.collections;
+        let rows = edits.rows.iter().map(|row| row.size() + ITEM_OVERHEAD);
+        let entries = edits.index_edits.iter().map(|edit| edit.size() + ITEM_OVERHEAD);
         let calls = self.sent.iter().map(|call| call.request.len() + ITEM_OVERHEAD);
-        rows.chain(calls).sum()
+        rows.chain(entries).chain(calls).sum()
     }
 
     fn merge(&mut self, later: Self) {

@@ -85,7 +85,9 @@ impl QueryPlan {
     }
 
     pub(super) fn index(model: &Arc<EntityModel>, index: &DeclaredIndex) -> Self {
-        Self::new(Some(Arc::clone(model)), index.name, RangeSource::Index { definition: Arc::clone(&index.definition) })
+        let collection = model.indexes.iter().find(|it| it.name == index.name).and_then(|it| Some(it.collection?.name));
+        let source = RangeSource::Index { definition: Arc::clone(&index.definition), collection };
+        Self::new(Some(Arc::clone(model)), index.name, source)
     }
 
     pub(super) fn keys(model: &Arc<EntityModel>, prefix: &[u8]) -> Self {
@@ -165,7 +167,7 @@ impl QueryPlan {
     pub(super) fn identity(&self) -> Vec<u8> {
         let RangeRead { module, name, source, is_descending, .. } = &self.read;
         let source = match source {
-            RangeSource::Index { definition } => Part::String((**definition).into()),
+            RangeSource::Index { definition, .. } => Part::String((**definition).into()),
             RangeSource::Collection { key } => Part::Bytes(key.as_bytes().into()),
         };
         let mut identity = Vec::new();
@@ -254,11 +256,11 @@ impl QueryPlan {
 
     /// Counts up to `max` items in the range. This method is cancel safe.
     pub(super) async fn count(mut self, max: u32) -> Result<u32, QueryError> {
-        if self.pending.is_empty() && self.filters.is_empty() {
+        if self.pending.is_empty() && self.filters.is_empty() && !self.read.is_row_index() {
             let read = RangeRead { limit: max as usize, is_count: true, ..self.read.clone() };
             return Ok(self.read_stored(&read).await?.count);
         }
-        // The store knows about neither filters nor pending writes, so we have to read the rows.
+        // The store's count would ignore filters and pending writes, and include the rows of deleted entities.
         self.set_limit(max);
         self.token.clear();
         let mut count: u32 = 0;

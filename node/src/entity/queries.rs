@@ -14,7 +14,7 @@ use tonic::Status;
 
 use super::{
     collection::{Collection, CollectionValue},
-    error::{IndexError, QueryError},
+    error::{EntityError, IndexError, QueryError},
     follow,
     index::Index,
     model::{EntityModel, VisibleModels},
@@ -22,6 +22,7 @@ use super::{
     page::RowDecoder,
     plan::QueryPlan,
     query::{Query, failed_stream},
+    row_index::position_of,
     value::EntityState,
     versions::Versions,
 };
@@ -76,7 +77,8 @@ impl<T: EntityState> Queries<T> {
         Self { model: None, _state: PhantomData }
     }
 
-    /// Starts a query over an index, which yields `(key, state)` pairs or the index's [items](Index::items).
+    /// Starts a query over an index, which yields `(key, state)` pairs or the index's [items](Index::items) or
+    /// [rows](Index::rows).
     pub fn index<V: IndexValue, I: Send + Sync + 'static>(&self, index: Index<T, V, I>) -> Query<I, V> {
         let plan = self.model().and_then(|model| {
             let definition = index.definition();
@@ -84,6 +86,16 @@ impl<T: EntityState> Queries<T> {
             let found = found.ok_or(QueryError::Undeclared { kind: "index", name: index.name })?;
             Ok(QueryPlan::index(model, found))
         });
+        if let Some(collection) = index.collection()
+            && let Some(model) = self.model.clone()
+        {
+            let decoder = move |row: &RangeRow, value: &RowValue| {
+                let item = model.decode_row(collection.name, &row.key, position_of(&row.entry), value)?;
+                let problem = "the collection is registered with different types than this index has";
+                Ok(Some(*item.downcast().map_err(|_| EntityError::Row(problem.into()))?))
+            };
+            return Query::new(plan, Arc::new(decoder));
+        }
         let decoder = self.decoder(move |row, state| {
             catch_unwind(AssertUnwindSafe(|| index.item(row, state)))
                 .map_err(|panic| IndexError::Panicked { name: index.name, message: panic_text(&*panic) })
@@ -93,8 +105,8 @@ impl<T: EntityState> Queries<T> {
 
     /// Returns the key and state of the entity that has `value` in a unique index.
     ///
-    /// If the index is not unique, this returns the matching entity with the lowest key. For [`Index::items`], it returns
-    /// the first matching item.
+    /// If the index is not unique, this returns the matching entity with the lowest key. For [`Index::items`] and
+    /// [`Index::rows`], it returns the first match.
     ///
     /// # Errors
     ///

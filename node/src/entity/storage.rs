@@ -271,6 +271,11 @@ impl EntityStorage {
         CallError::LoadFailed { module: self.context.module().clone() }
     }
 
+    pub(super) fn save_error(&self, key: &Key, error: &dyn Display) -> CallError {
+        self.record_failure(key, StoreOperation::Save, error);
+        CallError::CommitUnconfirmed { module: self.context.module().clone() }
+    }
+
     /// Encodes an entity for [`EntityStorage::save`], and updates its metadata to match. `previous` is the committed
     /// version of the entity, if it is loaded.
     ///
@@ -284,19 +289,9 @@ impl EntityStorage {
         previous: Option<&BoxedEntity>,
         codec: &dyn StateCodec,
     ) -> Result<PreparedChange, CallError> {
-        let values = match self.indexed_values(entity, previous) {
-            Ok(values) => values,
-            Err(error @ IndexError::Panicked { .. }) => return Err(self.unsavable(entity.key(), &error)),
-            Err(error @ IndexError::ValueTooLarge { .. }) => {
-                return Err(CallError::InvalidIndexValue(error.to_string()));
-            }
-            // The entity has outgrown the index, which the caller can do nothing about.
-            Err(error @ (IndexError::TooManyValues { .. } | IndexError::ValuesTooLarge { .. })) => {
-                self.sizes.report_rejection(format!("rejected a write to {:?}: {error}", entity.key()));
-                return Err(self.unsavable(entity.key(), &error));
-            }
-        };
-        let prepared = encode(entity, values, codec).map_err(|error| self.unsavable(entity.key(), &error))?;
+        let values = self.indexed_values(entity, previous).map_err(|error| self.index_error(entity.key(), &error))?;
+        let prepared =
+            encode(entity, values, Some(&self.model), codec).map_err(|error| self.unsavable(entity.key(), &error))?;
         self.sizes.admit(&prepared.change).map_err(|error| self.unsavable(entity.key(), &error))?;
         entity.row_size = super::sizes::row_size(&prepared.change) as u32;
         entity.metadata.clone_from(&prepared.after);
@@ -326,7 +321,19 @@ impl EntityStorage {
         Ok(values)
     }
 
-    fn unsavable(&self, key: &Key, problem: &dyn Display) -> CallError {
+    pub(super) fn index_error(&self, key: &Key, error: &IndexError) -> CallError {
+        match error {
+            IndexError::Panicked { .. } => self.unsavable(key, error),
+            IndexError::ValueTooLarge { .. } => CallError::InvalidIndexValue(error.to_string()),
+            // The entity has outgrown the index, which the caller can do nothing about.
+            IndexError::TooManyValues { .. } | IndexError::ValuesTooLarge { .. } => {
+                self.sizes.report_rejection(format!("rejected a write to {key:?}: {error}"));
+                self.unsavable(key, error)
+            }
+        }
+    }
+
+    pub(super) fn unsavable(&self, key: &Key, problem: &dyn Display) -> CallError {
         let module = self.context.module().clone();
         tracing::warn!(%module, ?key, "rolled back an entity update that cannot be saved: {problem}");
         CallError::UnserializableState { module, problem: problem.to_string() }
@@ -370,10 +377,7 @@ impl EntityStorage {
         let key = &change.key;
         let save = pin!(async { self.resolve_fence_error(self.rows.save(Arc::clone(change)).await).await });
         let saved = self.request(|| info_span!("store.save"), save);
-        let skipped = saved.await.map_err(|error| {
-            self.record_failure(key, StoreOperation::Save, &error);
-            CallError::CommitUnconfirmed { module: self.context.module().clone() }
-        })?;
+        let skipped = saved.await.map_err(|error| self.save_error(key, &error))?;
         // On an error or cancellation, `is_saved` stays `false`, which makes the dispatcher look for the entries in the
         // store.
         if let Some(staged) = &mut staged {
@@ -477,12 +481,14 @@ impl EntityStorage {
 pub(super) fn encode(
     entity: &mut BoxedEntity,
     values: Vec<IndexedValue>,
+    model: Option<&EntityModel>,
     codec: &dyn StateCodec,
 ) -> Result<PreparedChange, EntityError> {
     let mut pending = entity.take_rows();
     pending.is_reset |= !entity.exists;
     let old = entity.stored_metadata();
-    let mut new = EntityMetadata { is_listed: entity.exists, values, ..EntityMetadata::default() };
+    let has_entry_lists = model.is_some_and(|model| pending.last_positions.keys().any(|name| model.is_indexed(name)));
+    let mut new = EntityMetadata { is_listed: entity.exists, values, has_entry_lists, ..EntityMetadata::default() };
     let collections = new.apply_rows(old, pending);
     let reminders = entity.reminders();
     let mut row = None;

@@ -7,13 +7,18 @@
 //!
 //! Calls keep the entries of the entities that they change up to date, so an entity that has been swept stays correct.
 
+mod rows;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
 };
 
-use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
+use futures_util::{
+    FutureExt as _, StreamExt as _, TryStreamExt as _,
+    stream::{self, FuturesUnordered},
+};
 use outpost_proto::shard::{AsKey as _, HashRange, Key};
 use prost::Message as _;
 use tokio::{
@@ -45,6 +50,8 @@ const PAGE: usize = 512;
 /// Maximum number of entities that are written concurrently. They share commits with the node's calls, so a
 /// higher value speeds up the build at the cost of their latency.
 const MAX_REPAIRS: usize = 128;
+/// Maximum number of entities whose collection rows are compared or corrected concurrently.
+const MAX_ROW_SWEEPS: usize = 8;
 /// Number of entities to inspect before letting other tasks run.
 const YIELD_INTERVAL: usize = 32;
 /// Interval at which progress is saved and reported, and minimum delay between two passes.
@@ -191,6 +198,7 @@ impl EntityRuntime {
         let mut outdated = Vec::new();
         let mut names = BTreeSet::new();
         let mut unreadable = None;
+        let mut with_rows = Vec::new();
         for chunk in page.chunks(YIELD_INTERVAL) {
             for ListedEntity { key, row, .. } in chunk {
                 let inspection = self.inspect(storage, key, row);
@@ -202,6 +210,10 @@ impl EntityRuntime {
                 names.extend(inspection.failures.keys().cloned());
                 pass.add_failures(inspection.failures);
                 unreadable = unreadable.or(inspection.unreadable);
+                let collections = rows::collections_to_sweep(&storage.model, &inspection.stored);
+                if !collections.is_empty() {
+                    with_rows.push((key, collections));
+                }
             }
             yield_now().await;
         }
@@ -209,6 +221,7 @@ impl EntityRuntime {
         if let Some(text) = unreadable {
             pass.fail_unfinished(&text, false);
         }
+        self.sweep_rows(pass, &with_rows, page[0].key.key_hash()).await?;
 
         let mut waiting = outdated.into_iter();
         let mut repairs = FuturesUnordered::new();
@@ -229,8 +242,36 @@ impl EntityRuntime {
         }
     }
 
+    /// Sweeps the given collections of the entities on a page, the first of which has `hash`.
+    async fn sweep_rows(
+        &self,
+        pass: &mut SweepPass<'_>,
+        entities: &[(&Key, Vec<String>)],
+        hash: u16,
+    ) -> Result<(), BoxError> {
+        let storage = pass.storage;
+        let mut inspections = Vec::new();
+        for (key, collections) in entities {
+            inspections.push(self.inspect_rows(storage, key, collections).boxed());
+        }
+        let inspections: Vec<_> = stream::iter(inspections).buffered(MAX_ROW_SWEEPS).try_collect().boxed().await?;
+        let mut repairs = Vec::new();
+        for ((key, collections), mut inspection) in entities.iter().zip(inspections) {
+            if !inspection.outdated.is_empty() {
+                repairs.push(self.repair_rows(storage, key, collections).boxed());
+            }
+            inspection.outdated.extend(inspection.failures.keys().cloned());
+            pass.invalidate(&inspection.outdated, hash).await?;
+            pass.add_failures(inspection.failures);
+            if let Some(text) = inspection.unreadable {
+                pass.fail_unfinished(&text, false);
+            }
+        }
+        stream::iter(repairs).buffer_unordered(MAX_ROW_SWEEPS).try_collect().boxed().await
+    }
+
     fn inspect(&self, storage: &EntityStorage, key: &Key, row: &Row) -> Inspection {
-        let indexes = &storage.model.indexes;
+        let indexes: Vec<_> = storage.model.state_indexes().collect();
         let stored = EntityMetadata::decode(&*row.reminders).unwrap_or_default();
         let correct = EntityMetadata { is_listed: true, values: Vec::new(), ..stored.clone() };
         let mut inspection = Inspection { stored, correct, failures: IndexFailures::new(), unreadable: None };

@@ -167,7 +167,14 @@ impl<'a> EntityTransaction<'a> {
         if self.entity.exists || (!sent.is_empty() && !self.is_purge) {
             storage.check_not_deleted(&self.cell.key).await?;
         }
-        let mut prepared = match storage.prepare(&mut self.entity, self.locked.as_ref(), &*table.codec) {
+        let mut prepared = storage.prepare(&mut self.entity, self.locked.as_ref(), &*table.codec);
+        if let Ok(encoded) = &mut prepared
+            && encoded.change.collections.rows.iter().any(|row| storage.model.is_indexed(row.name))
+            && let Err(error) = storage.index_rows(encoded, self.cell.output_gate.last_commit()).boxed().await
+        {
+            prepared = Err(error);
+        }
+        let mut prepared = match prepared {
             Ok(prepared) => prepared,
             Err(error) => {
                 // The error describes the state, which may include changes that are still being committed.

@@ -6,7 +6,9 @@ use std::{
     sync::Arc,
 };
 
+use futures_util::future::BoxFuture;
 use outpost_placement::StateSchema;
+use outpost_proto::shard::Key;
 use tonic::Status;
 
 use crate::{BoxError, store::batch::RowValue};
@@ -27,10 +29,20 @@ impl StateType {
     }
 }
 
-/// Returns the encoded values for an `Entity<T>`. This runs module code, which may panic.
+/// Returns the encoded values for an `Entity<T>` or a decoded row. This runs module code, which may panic.
 pub(crate) type IndexFunction = Arc<dyn Fn(&dyn Any) -> Vec<Vec<u8>> + Send + Sync>;
 /// Checks an encoded position and converts a row to the current version. This runs module code, which may panic.
 pub(crate) type RowUpgrade = Arc<dyn Fn(&[u8], &RowValue) -> Result<RowValue, BoxError> + Send + Sync>;
+/// Decodes an entity's key, a position and a row as a `(Key, P, V)` tuple.
+type RowDecode = Arc<dyn Fn(&Key, &[u8], &RowValue) -> Result<Box<dyn Any>, BoxError> + Send + Sync>;
+
+/// The collection whose rows an index covers.
+#[derive(Clone, Copy)]
+pub(crate) struct IndexedCollection {
+    pub(crate) name: &'static str,
+    /// The type that the index expects from [`CollectionDefinition::decode`].
+    pub(crate) row_type: TypeId,
+}
 
 #[derive(Clone)]
 pub(crate) struct IndexDefinition {
@@ -41,6 +53,8 @@ pub(crate) struct IndexDefinition {
     pub(crate) definition: Arc<str>,
     /// The type of each component of the values, such as `integer`.
     pub(crate) components: &'static [&'static str],
+    /// The collection that is indexed, or `None` if the index covers the entity's state.
+    pub(crate) collection: Option<IndexedCollection>,
     pub(crate) values: IndexFunction,
 }
 
@@ -56,12 +70,16 @@ pub(crate) struct CollectionDefinition {
     pub(crate) version: u32,
     pub(crate) schema: Arc<dyn Fn() -> StateSchema + Send + Sync>,
     pub(crate) upgrade: RowUpgrade,
+    /// The type that `decode` returns.
+    pub(crate) row_type: TypeId,
+    pub(crate) decode: RowDecode,
 }
 
 debug_fields!(CollectionDefinition { name, position });
 
 /// Calls a method of a service with an `Entity<T>`. This runs module code, which may panic.
-type DeleteFunction = Arc<dyn Fn(&dyn Any, &mut dyn Any) -> Result<(), Status> + Send + Sync>;
+type DeleteFunction =
+    Arc<dyn for<'a> Fn(&'a dyn Any, &'a mut dyn Any) -> BoxFuture<'a, Result<(), Status>> + Send + Sync>;
 
 #[derive(Clone)]
 pub(crate) struct DeleteHook {
@@ -118,6 +136,15 @@ impl DataOptions {
                 continue;
             };
             errors.push((option, problem));
+        }
+        for index in &self.indexes {
+            if let Some(IndexedCollection { name, row_type }) = index.collection
+                && !self.collections.iter().any(|it| it.name == name && it.row_type == row_type)
+            {
+                let problem =
+                    format!("`{}` covers collection `{name}`; register that with `.collection()`", index.name);
+                errors.push(("index", problem));
+            }
         }
         for hook in &self.delete_hooks {
             let state_type = hook.state_type;

@@ -63,6 +63,19 @@ pub(crate) struct IndexEdit {
     pub(crate) name: String,
     pub(crate) entry: Vec<u8>,
     pub(crate) action: IndexAction,
+    /// The collections ID and position of the row that the entry refers to, or `None` if it refers to the entity.
+    pub(crate) row: Option<Vec<u8>>,
+}
+
+impl IndexEdit {
+    /// Returns the value of the entry's `key` column, given the key of its entity.
+    pub(crate) fn target<'a>(&'a self, key: &'a Key) -> &'a [u8] {
+        self.row.as_deref().unwrap_or(key.as_bytes())
+    }
+
+    pub(crate) fn size(&self) -> usize {
+        self.entry.len() + self.row.as_ref().map_or(0, Vec::len)
+    }
 }
 
 /// The discriminants are passed to the `outpost_commit_5` SQL function.
@@ -83,6 +96,8 @@ pub(crate) struct CollectionEdits {
     pub(crate) is_new_id: bool,
     /// The rows to write, ordered by name and position.
     pub(crate) rows: Vec<RowEdit>,
+    /// The changes to the index entries of those rows.
+    pub(crate) index_edits: Vec<IndexEdit>,
 }
 
 impl CollectionEdits {
@@ -92,6 +107,8 @@ impl CollectionEdits {
             *self = later;
             return;
         }
+        // These never concern the same entry, because a change waits for the commit before it replaces an indexed row.
+        self.index_edits.extend(later.index_edits);
         for row in later.rows {
             match self.rows.binary_search_by(|earlier| (earlier.name, &earlier.entry).cmp(&(row.name, &row.entry))) {
                 Ok(index) => self.rows[index] = row,
@@ -167,6 +184,11 @@ impl EntityChange {
         }
     }
 
+    /// Returns the changes to the index entries of both the entity and its rows.
+    pub(crate) fn all_index_edits(&self) -> impl Iterator<Item = &IndexEdit> {
+        self.index_edits.iter().chain(&self.collections.index_edits)
+    }
+
     /// Returns `true` if the store may skip the change. See [`SkipReason`].
     pub(crate) fn is_conditional(&self) -> bool {
         self.taken.is_some() || self.index_edits.iter().any(|edit| edit.action == IndexAction::Claim)
@@ -188,9 +210,9 @@ impl EntityChange {
             index_edits,
             collections,
         } = self;
-        let CollectionEdits { id: _, is_new_id, rows } = collections;
+        let CollectionEdits { id: _, is_new_id, rows, index_edits: row_entries } = collections;
         let has_deliveries = !sent.is_empty() || taken.is_some();
-        let has_collection_edits = *is_new_id || !rows.is_empty();
+        let has_collection_edits = *is_new_id || !rows.is_empty() || !row_entries.is_empty();
         row.is_some() && response.is_none() && index_edits.is_empty() && !has_deliveries && !has_collection_edits
     }
 
@@ -199,7 +221,7 @@ impl EntityChange {
         let row = self.row.as_ref().map_or(0, |row| row.state.len() + row.reminders.len());
         let response = self.response.as_ref().and_then(|response| response.response.as_ref()).map_or(0, Vec::len);
         let sent: usize = self.sent.iter().map(|entry| entry.size()).sum();
-        let entries: usize = self.index_edits.iter().map(|edit| edit.entry.len()).sum();
+        let entries: usize = self.all_index_edits().map(IndexEdit::size).sum();
         let rows: usize = self.collections.rows.iter().map(RowEdit::size).sum();
         let taken = self.taken.as_ref().map_or(0, OutboxReport::size);
         self.key.as_bytes().len() + row + response + sent + taken + entries + rows
@@ -321,7 +343,7 @@ mod tests {
                 let value = version.map(|version| RowValue { version, json: Bytes::new() });
                 RowEdit { name: "lines", entry: vec![position], value }
             });
-            CollectionEdits { id: Some(vec![id]), is_new_id, rows: rows.collect() }
+            CollectionEdits { id: Some(vec![id]), is_new_id, rows: rows.collect(), index_edits: Vec::new() }
         };
         let rows = |edits: &CollectionEdits| -> Vec<(u8, Option<i64>)> {
             edits.rows.iter().map(|row| (row.entry[0], row.value.as_ref().map(|value| value.version))).collect()

@@ -1,17 +1,23 @@
-//! Removes the collection rows of deleted entities.
+//! Removes the collection rows of deleted entities, along with their index entries.
 //!
 //! Deleting an entity only detaches its collections, so the cost of that commit doesn't depend on their size. A detached
 //! ID is never used again, which means that any node can remove its rows without holding a fence.
 
+use std::collections::BTreeMap;
+
 use super::{
     database::{LimitedDelete, StoreDatabase},
+    dialect::Dialect,
     engine::StoreError,
+    entry_list::{ENTRY_LISTS, EntryList},
 };
 
 /// Maximum number of entities that one step covers.
 const OWNERS: i64 = 200;
 /// Maximum number of rows that one step deletes.
 const ROWS: i64 = 2000;
+/// Maximum number of rows whose index entries one step deletes. Shard activations have to wait for such a step.
+const ENTRY_LISTS_PER_STEP: i64 = 256;
 
 /// Selects the first few detached IDs of a module.
 macro_rules! detached {
@@ -34,13 +40,13 @@ impl StoreDatabase {
                 "DELETE FROM outpost_collection_rows WHERE (id, name, entry) IN (",
                 "SELECT id, name, entry FROM outpost_collection_rows WHERE id IN (",
                 detached!(),
-                ") LIMIT $3)"
+                ") AND name > $4 LIMIT $3)"
             ),
             postgres: concat!(
                 "DELETE FROM outpost_collection_rows WHERE ctid = ANY (ARRAY(",
                 "SELECT ctid FROM outpost_collection_rows WHERE id = ANY (ARRAY(",
                 detached!(),
-                ")) LIMIT $3))"
+                ")) AND name > $4 LIMIT $3))"
             ),
         };
         // The scalar subquery keeps the planner from using a join.
@@ -59,8 +65,55 @@ impl StoreDatabase {
         if self.query(detached!(), vec![module.into(), 1.into()]).await?.is_empty() {
             return Ok(false);
         }
-        self.delete(DELETE_ROWS, vec![module.into(), OWNERS.into(), ROWS.into()]).await?;
+        if self.remove_detached_entries(module).await? {
+            return Ok(true);
+        }
+        // This has to skip the entry lists, in case another entity has been deleted in the meantime.
+        self.delete(DELETE_ROWS, vec![module.into(), OWNERS.into(), ROWS.into(), ENTRY_LISTS.into()]).await?;
         self.delete(DELETE_OWNERS, vec![module.into(), OWNERS.into()]).await?;
+        Ok(true)
+    }
+
+    /// Deletes a limited number of detached entry lists and the entries that they name. Returns `false` if there were none.
+    async fn remove_detached_entries(&self, module: &str) -> Result<bool, StoreError> {
+        const READ_SQLITE: &str = concat!(
+            "SELECT id, entry, value FROM outpost_collection_rows WHERE id IN (",
+            detached!(),
+            ") AND name = $3 LIMIT $4"
+        );
+        const READ_POSTGRES: &str = concat!(
+            "SELECT id, entry, value FROM outpost_collection_rows WHERE id = ANY (ARRAY(",
+            detached!(),
+            ")) AND name = $3 LIMIT $4"
+        );
+        let dialect = self.dialect();
+        let read = match dialect {
+            Dialect::Sqlite => READ_SQLITE,
+            Dialect::Postgres => READ_POSTGRES,
+        };
+        let values = vec![module.into(), OWNERS.into(), ENTRY_LISTS.into(), ENTRY_LISTS_PER_STEP.into()];
+        // This maps the start of each statement to the values of `entry` that it deletes.
+        let mut deletes: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for mut row in self.query(read, values).await? {
+            let id = row.bytes();
+            let position = row.bytes();
+            let list = EntryList::decode(&row.bytes());
+            for edit in list.index_edits(&EntryList::default(), &id, EntryList::row_position(&position)) {
+                let entries = format!("outpost_index_entries WHERE module = '{module}' AND name = '{}'", edit.name);
+                deletes.entry(entries).or_default().push(dialect.bytes(&edit.entry));
+            }
+            let lists = format!("outpost_collection_rows WHERE id = {} AND name = '{ENTRY_LISTS}'", dialect.bytes(&id));
+            deletes.entry(lists).or_default().push(dialect.bytes(&position));
+        }
+        if deletes.is_empty() {
+            return Ok(false);
+        }
+        let mut statements = [dialect.serialize(), dialect.force_index_scans()].concat();
+        for (rows, entries) in deletes {
+            statements.push(format!("DELETE FROM {rows} AND entry IN ({})", entries.join(", ")));
+        }
+        let after = self.expected().ok_or(StoreError::Stale)?;
+        self.with_timeout(self.engine.execute(after, statements.join("; "))).await?;
         Ok(true)
     }
 }

@@ -14,7 +14,7 @@
 use super::dialect::{CREATE_FENCE_TABLE, Dialect};
 
 /// The SQLite and PostgreSQL scripts for each migration. A store's schema version is the number of applied migrations.
-const MIGRATIONS: [(&str, &str); 8] = [
+const MIGRATIONS: [(&str, &str); 9] = [
     (include_str!("migrations/001-sqlite.sql"), include_str!("migrations/001-postgres.sql")),
     (include_str!("migrations/002-sqlite.sql"), include_str!("migrations/002-postgres.sql")),
     (include_str!("migrations/003-sqlite.sql"), include_str!("migrations/003-postgres.sql")),
@@ -23,6 +23,7 @@ const MIGRATIONS: [(&str, &str); 8] = [
     (include_str!("migrations/006-sqlite.sql"), include_str!("migrations/006-postgres.sql")),
     (include_str!("migrations/007-sqlite.sql"), include_str!("migrations/007-postgres.sql")),
     (include_str!("migrations/008-sqlite.sql"), include_str!("migrations/008-postgres.sql")),
+    (include_str!("migrations/009-sqlite.sql"), include_str!("migrations/009-postgres.sql")),
 ];
 
 /// The oldest schema version that this version of Outpost can use.

@@ -13,7 +13,11 @@ pub(crate) const MAX_PAGE_BYTES: usize = 2 << 20;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RangeSource {
     /// An index, which can only be read if it is ready and was built with this definition.
-    Index { definition: Arc<str> },
+    Index {
+        definition: Arc<str>,
+        /// The collection whose rows the entries refer to, or `None` if they refer to entities.
+        collection: Option<&'static str>,
+    },
     /// A collection of the entity with this key.
     Collection { key: Key },
 }
@@ -29,17 +33,18 @@ pub(crate) struct RangeRead {
     pub(crate) to: Vec<u8>,
     pub(crate) is_descending: bool,
     pub(crate) limit: usize,
-    /// Whether to count the entries instead of returning them.
+    /// Whether to count the entries instead of returning them. Indexes over rows don't support this.
     pub(crate) is_count: bool,
 }
 
-/// An index entry along with its entity's state, or a collection row.
+/// An index entry along with the state or row that it refers to, or a collection row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RangeRow {
     pub(crate) entry: Vec<u8>,
     /// Key of the indexed entity. Empty for a collection row.
     pub(crate) key: Key,
-    /// The state or value, or `None` if somebody deleted the indexed entity with SQL.
+    /// The state or value. This is `None` if somebody deleted the indexed entity with SQL, or if the entry belongs to a
+    /// row of a deleted entity.
     pub(crate) value: Option<RowValue>,
 }
 
@@ -62,6 +67,10 @@ pub(crate) struct RangePage {
 }
 
 impl RangeRead {
+    pub(crate) fn is_row_index(&self) -> bool {
+        matches!(self.source, RangeSource::Index { collection: Some(_), .. })
+    }
+
     /// Returns `true` if `page` was cut short by one of the limits, so that more rows may follow.
     pub(crate) fn is_truncated(&self, page: &RangePage) -> bool {
         page.rows.len() >= self.limit || page.rows.iter().map(RangeRow::size).sum::<usize>() > MAX_PAGE_BYTES

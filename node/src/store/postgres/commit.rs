@@ -194,12 +194,12 @@ fn batched_changes(batch: &WriteBatch) -> impl Iterator<Item = BatchedChange<'_>
 fn add_index_edits<'a>(arguments: &mut CommitArguments<'a>, batch: &'a WriteBatch) {
     let mut edits: Vec<(BatchedChange<'a>, &'a IndexEdit)> = Vec::new();
     for owner in batched_changes(batch) {
-        edits.extend(owner.change.index_edits.iter().map(|edit| (owner, edit)));
+        edits.extend(owner.change.all_index_edits().map(|edit| (owner, edit)));
     }
     arguments.column(Type::INT8_ARRAY, &edits, |(owner, _)| owner.index);
     arguments.column(Type::TEXT_ARRAY, &edits, |(owner, _)| owner.module);
     arguments.column(Type::INT8_ARRAY, &edits, |(owner, _)| i64::from(owner.change.key.key_hash()));
-    arguments.column(Type::BYTEA_ARRAY, &edits, |(owner, _)| owner.change.key.as_bytes());
+    arguments.column(Type::BYTEA_ARRAY, &edits, |(owner, edit)| edit.target(&owner.change.key));
     arguments.column(Type::TEXT_ARRAY, &edits, |(_, edit)| &edit.name);
     arguments.column(Type::BYTEA_ARRAY, &edits, |(_, edit)| &edit.entry);
     arguments.column(Type::INT8_ARRAY, &edits, |(_, edit)| edit.action as i64);

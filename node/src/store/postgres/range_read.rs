@@ -1,4 +1,4 @@
-//! Reads or counts a range of an index or collection with the `outpost_read_4` and `outpost_count_8` SQL functions.
+//! Reads or counts a range of an index or collection by calling one of the store's SQL functions.
 
 use outpost_proto::shard::Key;
 use tokio_postgres::{
@@ -12,13 +12,18 @@ use crate::store::{
 };
 
 const READ: &str = "SELECT * FROM outpost_read_4($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)";
+const READ_ROWS: &str = "SELECT * FROM outpost_read_rows_9($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)";
 const COUNT: &str = "SELECT * FROM outpost_count_8($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)";
 
 pub(super) async fn run(client: &Client, after: &CommitMarker, read: &RangeRead) -> Result<RangePage, Error> {
     let mut definition = None;
+    let mut collection = None;
     let mut key = None;
     match &read.source {
-        RangeSource::Index { definition: expected } => definition = Some(&**expected),
+        RangeSource::Index { definition: expected, collection: indexed } => {
+            definition = Some(&**expected);
+            collection = *indexed;
+        }
         RangeSource::Collection { key: owner } => key = Some(owner.as_bytes()),
     }
     let module = &*read.module;
@@ -32,7 +37,7 @@ pub(super) async fn run(client: &Client, after: &CommitMarker, read: &RangeRead)
         (&module, Type::TEXT),
         (&read.name, Type::TEXT),
         (&definition, Type::TEXT),
-        (&key, Type::BYTEA),
+        if collection.is_some() { (&collection, Type::TEXT) } else { (&key, Type::BYTEA) },
         (&read.from, Type::BYTEA),
         (&read.to, Type::BYTEA),
     ];
@@ -45,7 +50,7 @@ pub(super) async fn run(client: &Client, after: &CommitMarker, read: &RangeRead)
     parameters.push((&read.is_descending, Type::BOOL));
     parameters.push((&limit, Type::INT8));
     parameters.push((&max_bytes, Type::INT8));
-    let found = client.query_typed(READ, &parameters).await?;
+    let found = client.query_typed(if collection.is_some() { READ_ROWS } else { READ }, &parameters).await?;
     let Some((header, found)) = found.split_first() else { return Ok(RangePage::default()) };
     let mut rows = Vec::with_capacity(found.len());
     for row in found {

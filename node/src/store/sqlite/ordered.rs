@@ -12,7 +12,7 @@ use crate::store::{
 pub(super) fn find_conflict(sql: &Connection, module: &str, change: &EntityChange) -> rusqlite::Result<Option<String>> {
     const HELD: &str =
         "SELECT 1 FROM outpost_index_entries WHERE module = ?1 AND name = ?2 AND entry = ?3 AND key <> ?4";
-    for IndexEdit { name, entry, action } in &change.index_edits {
+    for IndexEdit { name, entry, action, .. } in &change.index_edits {
         if *action == IndexAction::Claim
             && sql.prepare_cached(HELD)?.exists(params![module, name, entry, change.key.as_bytes()])?
         {
@@ -27,8 +27,9 @@ pub(super) fn write(sql: &Connection, module: &str, change: &EntityChange) -> ru
                        ON CONFLICT DO NOTHING";
     const REMOVE: &str =
         "DELETE FROM outpost_index_entries WHERE module = ?1 AND name = ?2 AND entry = ?3 AND key = ?4";
-    let key = change.key.as_bytes();
-    for IndexEdit { name, entry, action } in &change.index_edits {
+    for edit in change.all_index_edits() {
+        let IndexEdit { name, entry, action, .. } = edit;
+        let key = edit.target(&change.key);
         match action {
             IndexAction::Remove => sql.prepare_cached(REMOVE)?.execute(params![module, name, entry, key])?,
             IndexAction::Add | IndexAction::Claim => {
@@ -36,7 +37,7 @@ pub(super) fn write(sql: &Connection, module: &str, change: &EntityChange) -> ru
             }
         };
     }
-    write_rows(sql, module, key, &change.collections)
+    write_rows(sql, module, change.key.as_bytes(), &change.collections)
 }
 
 fn write_rows(sql: &Connection, module: &str, key: &[u8], edits: &CollectionEdits) -> rusqlite::Result<()> {
@@ -45,7 +46,7 @@ fn write_rows(sql: &Connection, module: &str, key: &[u8], edits: &CollectionEdit
     const PUT: &str = "INSERT INTO outpost_collection_rows (id, name, entry, version, value) \
          VALUES (?1, ?2, ?3, ?4, CAST(?5 AS TEXT)) ON CONFLICT DO UPDATE SET version = ?4, value = excluded.value";
     const REMOVE: &str = "DELETE FROM outpost_collection_rows WHERE id = ?1 AND name = ?2 AND entry = ?3";
-    let CollectionEdits { id, is_new_id, rows } = edits;
+    let CollectionEdits { id, is_new_id, rows, .. } = edits;
     if *is_new_id {
         sql.prepare_cached(DETACH)?.execute(params![module, key, id])?;
         if id.is_some() {
@@ -74,6 +75,21 @@ macro_rules! index_page {
     };
 }
 
+/// See `outpost_read_rows_9`, which does the same on PostgreSQL.
+macro_rules! row_index_page {
+    ($direction:literal) => {
+        concat!(
+            "SELECT it.entry, coalesce(owner.key, x''), indexed_row.version, indexed_row.value ",
+            "FROM outpost_index_entries AS it ",
+            "LEFT JOIN outpost_collections AS owner ON owner.id = substr(it.key, 1, 16) AND owner.key IS NOT NULL ",
+            "LEFT JOIN outpost_collection_rows AS indexed_row ",
+            "ON (indexed_row.id, indexed_row.name, indexed_row.entry) = (owner.id, ?5, substr(it.key, 17)) ",
+            "WHERE it.module = ?1 AND it.name = ?2 AND it.entry >= ?3 AND it.entry < ?4 ORDER BY it.entry ",
+            $direction
+        )
+    };
+}
+
 macro_rules! collection_page {
     ($direction:literal) => {
         concat!(
@@ -91,13 +107,16 @@ pub(super) fn read(sql: &Connection, read: &RangeRead) -> rusqlite::Result<Range
         return Ok(RangePage { count: count(sql, read, &id)?, id: Some(id), rows: Vec::new() });
     }
     let mut statement = sql.prepare_cached(match (source, is_descending) {
-        (RangeSource::Index { .. }, false) => index_page!("ASC"),
-        (RangeSource::Index { .. }, true) => index_page!("DESC"),
+        (RangeSource::Index { collection: None, .. }, false) => index_page!("ASC"),
+        (RangeSource::Index { collection: None, .. }, true) => index_page!("DESC"),
+        (RangeSource::Index { collection: Some(_), .. }, false) => row_index_page!("ASC"),
+        (RangeSource::Index { collection: Some(_), .. }, true) => row_index_page!("DESC"),
         (RangeSource::Collection { .. }, false) => collection_page!("ASC"),
         (RangeSource::Collection { .. }, true) => collection_page!("DESC"),
     })?;
     let mut found = match source {
-        RangeSource::Index { .. } => statement.query(params![&**module, name, from, to])?,
+        RangeSource::Index { collection: None, .. } => statement.query(params![&**module, name, from, to])?,
+        RangeSource::Index { collection, .. } => statement.query(params![&**module, name, from, to, collection])?,
         RangeSource::Collection { .. } => statement.query(params![id, name, from, to])?,
     };
     let mut rows = Vec::new();
@@ -137,7 +156,7 @@ fn source_id(
     const BUILD: &str = "SELECT build FROM outpost_indexes WHERE module = ?1 AND name = ?2 AND definition = ?3";
     const COLLECTIONS: &str = "SELECT id FROM outpost_collections WHERE module = ?1 AND key = ?2";
     let id = match source {
-        RangeSource::Index { definition } => {
+        RangeSource::Index { definition, .. } => {
             sql.prepare_cached(BUILD)?.query_one(params![&**module, name, &**definition], |row| row.get(0))
         }
         RangeSource::Collection { key } => {

@@ -16,7 +16,7 @@ use outpost_tests::{
 
 use super::{
     growth::HeldSnapshot,
-    queries::fixture::{Card, CardClient, CardRig, EMAIL, LINES, Op, RANK, Reader, indexed},
+    queries::fixture::{Card, CardClient, CardRig, EMAIL, LINES, Op, RANK, Reader, TEXT, indexed},
     *,
 };
 
@@ -61,6 +61,8 @@ const REQUIRED: &[&str] = &[
     "INSERT INTO outpost_collection_rows",
     "DELETE FROM outpost_collection_rows WHERE id = _row.id",
     "SELECT entry, version, value FROM outpost_collection_rows",
+    "SELECT page.entry, owner.key",
+    "SELECT id, entry, value FROM outpost_collection_rows",
     "SELECT module FROM outpost_collections",
     "DELETE FROM outpost_collection_rows WHERE ctid",
     "DELETE FROM outpost_collections",
@@ -90,7 +92,7 @@ const BACKLOG: &str = "
     -- Index entries, collections and deleted prefixes that the workload doesn't select.
     INSERT INTO outpost_index_entries
     SELECT 'cards', name, int8send(n), n, int8send(n)
-    FROM unnest(ARRAY['', 'email', 'rank']) AS name, generate_series(1, 20000) AS n;
+    FROM unnest(ARRAY['', 'email', 'rank', 'text']) AS name, generate_series(1, 20000) AS n;
     INSERT INTO outpost_collections SELECT int8send(n), 'cards', int8send(n) FROM generate_series(1, 40000) AS n;
     INSERT INTO outpost_collection_rows SELECT int8send(n), 'lines', '', 1, '0' FROM generate_series(1, 40000) AS n;
     INSERT INTO outpost_deletions
@@ -224,7 +226,7 @@ async fn use_queries(cluster: &TestCluster, rig: &CardRig, tenant: &str) {
     let prefix = format!("{tenant}/");
     let key = format!("{prefix}1");
     let card = Card { group: tenant.to_owned(), email: tenant.to_owned(), ..Card::default() };
-    let push = Op::Push(String::new());
+    let push = Op::Push(tenant.to_owned());
     let undeliverable = Op::Send("outsider".to_owned(), vec![Op::Fail]);
     cards.edit_once(&key, tenant, &[Op::Set(card.clone()), push.clone(), push, undeliverable]).await.unwrap();
     cards.edit(&key, &[Op::Set(Card { rank: 1, ..card.clone() }), Op::Remove(1)]).await.unwrap();
@@ -234,6 +236,7 @@ async fn use_queries(cluster: &TestCluster, rig: &CardRig, tenant: &str) {
     assert_eq!(queries.collection(LINES, &key).await.unwrap().items.len(), 1);
     assert_eq!(queries.index(RANK).prefix(tenant).count_up_to(100).await.unwrap(), 1);
     assert_eq!(queries.collection(LINES, &key).count_up_to(100).await.unwrap(), 1);
+    until("the row index", async || queries.find(TEXT, &card.group).await.map_err(|it| it.to_string())).await.unwrap();
     deleter.delete(&prefix).await.unwrap();
     within("the deletion", deleter.wait(&prefix)).await.unwrap();
 }
@@ -256,7 +259,7 @@ async fn cost_of_a_statement_is_independent_of_statistics_and_backlog() {
     let Some(mut database) = ExplainingServer::start().await else { return };
     let desk = Arc::new(Desk::default());
     let shared = Arc::clone(&desk);
-    let rig = CardRig::new(indexed);
+    let rig = CardRig::new(|module| indexed(module).index(TEXT));
     let cards = Arc::clone(&rig);
     let program = move || {
         let checkpointed = visits().state(StateClass::Checkpointed { every: Duration::from_millis(100) });

@@ -15,10 +15,15 @@ on_both_engines!(
 /// Has the name and type of [`RANK`], but a different function.
 const REVERSED: Index<Card, (String, i64)> = Index::new("rank", |card| Some((card.group.clone(), -card.rank)));
 /// The stamps whose shards have not finished comparing their entries.
-const UNSWEPT: &str = "outpost_index_ranges WHERE next_hash <= last_hash";
+pub(super) const UNSWEPT: &str = "outpost_index_ranges WHERE next_hash <= last_hash";
 
 /// Restarts `n1` with another version of the application.
-async fn redeploy(cluster: &mut TestCluster, rig: &CardRig, version: &'static str, register: Register) -> CardClient {
+pub(super) async fn redeploy(
+    cluster: &mut TestCluster,
+    rig: &CardRig,
+    version: &'static str,
+    register: Register,
+) -> CardClient {
     rig.deploy(version, register);
     cluster.stop("n1").await;
     cluster.restart("n1").await;

@@ -3,6 +3,7 @@
 use super::*;
 
 on_both_engines!(
+    hook_reads_the_rows_of_its_entity,
     prefix_is_deleted_in_every_module_until_it_is_released,
     deletion_covers_modules_that_are_added_later_or_return_after_a_rollback,
     deletion_can_keep_undelivered_calls,
@@ -270,6 +271,17 @@ async fn rollback_keeps_the_calls_and_entities_of_an_interrupted_hook(engine: En
     wait_for_count(&engine, "outpost_outbox", 9).await;
     cluster.move_module("cards", "n1").await;
     finish_with_hook(&engine, &cluster, &rig, model).await;
+}
+
+async fn hook_reads_the_rows_of_its_entity(engine: Engine) {
+    let (_cluster, cards, rig) = start_cards(engine.nodes(1), |it| fixture::with_delete_hook(it).index(TEXT)).await;
+    let Reader { queries, deleter, .. } = rig.reader("n1").await;
+    cards.edit("acme/1", &[push("refund 1"), push("other"), push("refund 2")]).await.unwrap();
+    deleter.delete("acme/").await.unwrap();
+    within("the deletion", deleter.wait("acme/")).await.unwrap();
+    wait_for_count(&engine, "outpost_outbox", 0).await;
+    assert_eq!(receipts(&queries).await, ["acme/1", "refund 1", "refund 2"]);
+    assert_eq!(count(&engine, "outpost_index_entries WHERE name = 'text'").await, 3, "only the receipts should remain");
 }
 
 async fn failing_hook_is_reported_and_retried_after_a_crash(engine: Engine) {

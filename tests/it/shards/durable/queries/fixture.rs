@@ -12,7 +12,7 @@ use std::{
 
 use futures_util::TryStreamExt as _;
 use outpost::{
-    App, BoxError, Broadcast, Collection, Entities, Entity, Index, Module, Outbox, PrefixDeleter, Queries, Reply,
+    App, BoxError, Broadcast, Collection, Entities, Entity, Index, Key, Module, Outbox, PrefixDeleter, Queries, Reply,
     Shards, testing::NoServices,
 };
 use outpost_testkit::{TestCluster, until};
@@ -49,6 +49,7 @@ pub(crate) struct Card {
 }
 
 pub(crate) type Line = (u64, String);
+pub(crate) type IndexedLine = (Key, u64, String);
 
 pub(crate) const RANK: Index<Card, (String, i64)> = Index::new("rank", |card| Some((card.group.clone(), card.rank)));
 pub(crate) const TAGS: Index<Card, String> = Index::many("tags", |card| card.tags.clone());
@@ -58,6 +59,10 @@ pub(crate) const NOTE: Index<Card, String> = Index::new("note", |card| {
     non_empty(&card.note)
 });
 pub(crate) const LINES: Collection<Card, u64, String> = Collection::new("lines");
+pub(crate) const TEXT: Index<Card, String, IndexedLine> = Index::rows("text", LINES, |(.., text)| {
+    assert!(text != "panic", "the test has asked for this");
+    non_empty(text)
+});
 
 pub(crate) fn non_empty(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
@@ -73,13 +78,19 @@ pub(crate) fn indexed(module: Module) -> Module {
     unindexed(module).index(RANK).index(TAGS).index(EMAIL).index(NOTE)
 }
 
-/// Registers the module with a hook that appends each deleted card's key to the lines of the `receipts` card.
+/// Registers the module with a hook that appends each deleted card's key to the lines of the `receipts` card, followed by
+/// those of its own lines that start with `refund`.
 pub(crate) fn with_delete_hook(module: Module) -> Module {
-    indexed(module).on_delete(|methods: &CardMethods, card: &mut Entity<Card>| {
+    indexed(module).on_delete(async |methods: &CardMethods, card: &mut Entity<Card>| {
         let receipt = script("receipts", &[Op::Push(card.key().to_string())]);
         methods.outbox.send(card, CardsCall::edit(&receipt))?;
         if card.note == "twice" {
             methods.outbox.send(card, CardsCall::edit(&receipt).delay(Duration::from_secs(3600)))?;
+        }
+        for (_, text) in LINES.query(card).await?.items {
+            if text.starts_with("refund") {
+                methods.outbox.send(card, CardsCall::edit(&script("receipts", &[Op::Push(text)])))?;
+            }
         }
         assert!(card.note != "stuck" || methods.rig.is_hook_fixed.load(SeqCst), "the test has asked for this");
         Ok(())

@@ -2,7 +2,7 @@
 
 use std::future::{Ready, ready};
 
-use outpost::{BoxError, Collection, ConfigSources, Index, testing::NoServices};
+use outpost::{BoxError, Collection, ConfigSources, Entity, Index, testing::NoServices};
 
 use super::*;
 
@@ -22,6 +22,10 @@ fn durable_cards() -> Module {
     owner("cards").durable()
 }
 
+async fn ignore<T>(_: &(), _: &mut Entity<T>) -> Result<(), Status> {
+    Ok(())
+}
+
 #[tokio::test]
 async fn invalid_declaration_fails_the_start() {
     let shared = [durable_cards(), owner("copies").durable()].map(|module| module.readable_by(["reader"]));
@@ -32,11 +36,12 @@ async fn invalid_declaration_fails_the_start() {
         (vec![durable_cards().index(RANK).index(RANK)], "`rank` is declared twice"),
         (vec![durable_cards().collection(LINES).collection(LINES)], "`lines` is declared twice"),
         (vec![durable_cards().index(Index::<u32, u8>::new("other", |_| None))], "`other` is declared for `u32`"),
+        (vec![durable_cards().index(TEXT)], "`text` covers collection `lines`; register that"),
         (vec![owner("cards").index(RANK)], "`rank` requires durable state"),
         (vec![owner("cards").collection(LINES)], "`lines` requires durable state"),
         (vec![owner("cards").readable_by(["reader"]), reader()], "only a module with durable entities"),
-        (vec![durable_cards().on_delete::<(), u32>(|(), _| Ok(()))], "requires durable entities of type `u32`"),
-        (vec![CardRig::new(indexed).entities_module().on_delete::<(), Card>(|(), _| Ok(()))], "is a method of `()`"),
+        (vec![durable_cards().on_delete(ignore::<u32>)], "requires durable entities of type `u32`"),
+        (vec![CardRig::new(indexed).entities_module().on_delete(ignore::<Card>)], "is a method of `()`"),
         (vec![durable_cards().readable_by(["typo"])], "module `typo` is not registered"),
         (vec![durable_cards(), reader()], "register it with `.readable_by([\"reader\"])`"),
         (vec![reader()], "no durable module has entities of type"),

@@ -1,0 +1,1 @@
+-- This migration only adds a function to PostgreSQL.
