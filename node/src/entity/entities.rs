@@ -255,7 +255,7 @@ impl EntityOptions {
             context.before_activation(move |_| Arc::clone(&entities).activate().boxed());
         }
         let maintained = Arc::clone(&entities);
-        context.supervise("eviction", RestartPolicy::Always, move || {
+        context.supervise("maintenance", RestartPolicy::Always, move || {
             maintain(Arc::clone(&maintained), Arc::clone(&topics)).boxed()
         });
         if has_methods {

@@ -184,17 +184,19 @@ fn decode(entities: &EntityRuntime, stored: &StoredEntity) -> Result<ImportedEnt
 }
 
 fn decode_rows(model: Option<&EntityModel>, stored: &StoredEntity) -> Result<PendingRows, ImportError> {
-    let declared = model.map_or(&[][..], |model| &model.collections[..]);
+    let key = Key::new(&stored.key);
     // Collect the rows in an entity, which applies the same limits as it does to a method.
-    let mut collector = Entity::<()>::empty(Key::new(&stored.key));
+    let mut collector = Entity::<()>::empty(key.clone());
     let mut last_positions = Vec::new();
     for collection in &stored.collections {
-        let Some(definition) = declared.iter().find(|it| it.name == collection.name) else {
+        let found =
+            model.and_then(|model| Some((model, model.collections.iter().find(|it| it.name == collection.name)?)));
+        let Some((model, definition)) = found else {
             return Err(ImportError::UndeclaredCollection(collection.name.clone()));
         };
         let name = definition.name;
         for row in &collection.rows {
-            match decode_row(definition, row) {
+            match decode_row(model, definition, &key, row) {
                 Ok((position, value)) => collector.write_row(name, position, Some(value))?,
                 Err(problem) => return Err(ImportError::Row { name, position: row.position.clone(), problem }),
             }
@@ -218,12 +220,18 @@ fn decode_rows(model: Option<&EntityModel>, stored: &StoredEntity) -> Result<Pen
     Ok(rows)
 }
 
-/// Returns the encoded position of a row, and its value in the current version.
-fn decode_row(definition: &CollectionDefinition, row: &StoredRow) -> Result<(Vec<u8>, RowValue), BoxError> {
+/// Returns the encoded position of a row, and its value in the current version. Also checks that it can be indexed.
+fn decode_row(
+    model: &EntityModel,
+    definition: &CollectionDefinition,
+    key: &Key,
+    row: &StoredRow,
+) -> Result<(Vec<u8>, RowValue), BoxError> {
     let position = value_text::parse(&row.position, definition.position)?;
     let original = RowValue { version: row.version, json: row.value.clone().into() };
     let upgraded = catch_unwind(AssertUnwindSafe(|| (definition.upgrade)(&position, &original)));
     let upgraded = upgraded.map_err(|panic| EntityError::Panicked(panic_text(&*panic)))??;
+    model.entry_list(definition.name, key, &position, &upgraded)?;
     // Prefer the original text, which may contain fields that this version of the application doesn't know.
     Ok((position, if upgraded.version == original.version { original } else { upgraded }))
 }

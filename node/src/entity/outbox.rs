@@ -148,7 +148,8 @@ impl<R> Outbox<R> {
             let dispatcher = inner.dispatcher.as_ref().ok_or_else(|| Status::internal(NOT_DURABLE))?;
             dispatcher.check_backlog(&call.method)?;
         }
-        let bytes: usize = entity.sent().iter().chain(&calls).map(|call| ENTRY_OVERHEAD + call.request.len()).sum();
+        let requests = entity.sent_bytes() + calls.iter().map(|call| call.request.len()).sum::<usize>();
+        let bytes = requests + ENTRY_OVERHEAD * (entity.sent().len() + calls.len());
         if bytes > MAX_SENT_BYTES {
             return Err(Status::resource_exhausted(format!(
                 "events and calls in this transaction total {bytes} bytes, which exceeds the limit of {MAX_SENT_BYTES}"

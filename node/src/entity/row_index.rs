@@ -71,6 +71,24 @@ impl EntityModel {
         let definition = definition.expect("the collection of an index is validated at startup");
         (definition.decode)(key, position, value).map_err(EntityError::Row)
     }
+
+    /// Returns a row's values in all indexes over its collection.
+    pub(super) fn entry_list(
+        &self,
+        collection: &str,
+        key: &Key,
+        position: &[u8],
+        value: &RowValue,
+    ) -> Result<EntryList, EntityError> {
+        let mut list = EntryList::default();
+        if self.is_indexed(collection) {
+            let row = self.decode_row(collection, key, position, value)?;
+            for index in self.row_indexes(collection) {
+                add_value(index, &*row, &mut list)?;
+            }
+        }
+        Ok(list)
+    }
 }
 
 /// Adds a decoded row's value in one index to its list.
@@ -131,13 +149,12 @@ impl EntityStorage {
             if !self.model.is_indexed(name) {
                 continue;
             }
-            let mut list = EntryList::default();
-            if let Some(value) = value {
-                let row = self.model.decode_row(name, key, entry, value).map_err(|it| self.unsavable(key, &it))?;
-                for index in self.model.row_indexes(name) {
-                    add_value(index, &*row, &mut list).map_err(|error| self.index_error(key, &error))?;
-                }
-            }
+            let list = match value.as_ref().map(|value| self.model.entry_list(name, key, entry, value)) {
+                None => EntryList::default(),
+                Some(Ok(list)) => list,
+                Some(Err(EntityError::Index(error))) => return Err(self.index_error(key, &error)),
+                Some(Err(error)) => return Err(self.unsavable(key, &error)),
+            };
             let is_appended = before.last_positions.get(*name).is_none_or(|last| last < entry);
             let may_have_list = has_lists && !is_appended;
             written.push(WrittenRow { collection: name, position: entry.clone(), list, may_have_list });

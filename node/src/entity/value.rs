@@ -132,6 +132,8 @@ pub(super) struct EntityExtras {
     idempotency_key: Option<String>,
     /// Events and one-way calls sent by the current transaction.
     sent: Vec<Call>,
+    /// Total size of the requests in `sent`, in bytes.
+    sent_bytes: usize,
     /// Collection rows written by the current transaction.
     rows: Option<Box<PendingRows>>,
     /// The location of the entity's collections, or `None` if its module doesn't declare any.
@@ -350,12 +352,20 @@ impl<T: ?Sized> Entity<T> {
         self.extras.as_ref().map_or(&[], |extras| &extras.sent)
     }
 
+    pub(super) fn sent_bytes(&self) -> usize {
+        self.extras.as_ref().map_or(0, |extras| extras.sent_bytes)
+    }
+
     pub(super) fn send(&mut self, calls: Vec<Call>) {
-        self.extras.get_or_insert_default().sent.extend(calls);
+        let extras = self.extras.get_or_insert_default();
+        extras.sent_bytes += calls.iter().map(|call| call.request.len()).sum::<usize>();
+        extras.sent.extend(calls);
     }
 
     pub(super) fn take_sent(&mut self) -> Vec<Call> {
-        let sent = self.extras.as_mut().map(|extras| std::mem::take(&mut extras.sent)).unwrap_or_default();
+        let Some(extras) = &mut self.extras else { return Vec::new() };
+        extras.sent_bytes = 0;
+        let sent = std::mem::take(&mut extras.sent);
         self.shrink();
         sent
     }

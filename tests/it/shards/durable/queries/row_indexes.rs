@@ -4,6 +4,7 @@ use std::cell::Cell;
 
 use futures_util::StreamExt as _;
 use outpost::Index;
+use outpost_proto::admin::v1::{StoredCollection, StoredRow};
 
 use super::{
     builds::{UNSWEPT, redeploy},
@@ -13,6 +14,7 @@ use super::{
 on_both_engines!(
     index_follows_random_transactions,
     failed_transaction_leaves_no_entries,
+    import_is_checked_and_indexed,
     watcher_sees_rows_change_leave_and_lose_their_entity,
     index_is_correct_after_every_deployment,
     #[ignore = "slow"]
@@ -107,6 +109,30 @@ async fn failed_transaction_leaves_no_entries(engine: Engine) {
     assert_eq!(count(&engine, ENTRIES).await, 2);
     cards.edit("bob", &[put(1, "next")]).await.unwrap();
     assert_eq!(assert_rows_indexed(&rig.queries("n1").await, TEXT).await, 2);
+}
+
+async fn import_is_checked_and_indexed(engine: Engine) {
+    let (cluster, cards, rig) = start_cards(engine.nodes(1), with_text).await;
+    cards.edit("ada", &[push("old"), push("older")]).await.unwrap();
+    let import = async |text: &str, check_only| {
+        let row = StoredRow { position: "1".to_owned(), version: 1, value: format!("{text:?}") };
+        let entity = StoredEntity {
+            key: b"ada".to_vec(),
+            version: 1,
+            state: Some(serde_json::to_string(&Card::default()).unwrap()),
+            collections: vec![StoredCollection { name: "lines".to_owned(), rows: vec![row], ..Default::default() }],
+            ..StoredEntity::default()
+        };
+        let module = "cards".to_owned();
+        let entities = vec![entity];
+        let request = PutEntitiesRequest { module, entities, overwrite: true, check_only, ..Default::default() };
+        cluster.any_admin().put_entities(request).await
+    };
+    // A large collection takes several commits, so finding such a row later would leave the entity half overwritten.
+    let error = import(&"x".repeat(2000), true).await.unwrap_err();
+    assert!(error.message().contains("row 1 of collection `lines`: value for index `text`"), "{error}");
+    import("new", false).await.unwrap();
+    assert_eq!(assert_rows_indexed(&rig.queries("n1").await, TEXT).await, 1);
 }
 
 async fn watcher_sees_rows_change_leave_and_lose_their_entity(engine: Engine) {
