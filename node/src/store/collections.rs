@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::{
     database::{LimitedDelete, StoreDatabase},
     dialect::Dialect,
-    engine::StoreError,
+    engine::{StatementKind, StoreError},
     entry_list::{ENTRY_LISTS, EntryList},
 };
 
@@ -16,8 +16,8 @@ use super::{
 const OWNERS: i64 = 200;
 /// Maximum number of rows that one step deletes.
 const ROWS: i64 = 2000;
-/// Maximum number of rows whose index entries one step deletes. Shard activations have to wait for such a step.
-const ENTRY_LISTS_PER_STEP: i64 = 256;
+/// Maximum number of rows whose index entries one step deletes.
+const ENTRY_LISTS_PER_STEP: i64 = 1000;
 
 /// Selects the first few detached IDs of a module.
 macro_rules! detached {
@@ -92,7 +92,8 @@ impl StoreDatabase {
             Dialect::Postgres => READ_POSTGRES,
         };
         let values = vec![module.into(), OWNERS.into(), ENTRY_LISTS.into(), ENTRY_LISTS_PER_STEP.into()];
-        // This maps the start of each statement to the values of `entry` that it deletes.
+        // This maps the start of each statement to the values of `entry` that it deletes. Since the map and the indexes
+        // are sorted, nodes that do this concurrently lock the rows in the same order.
         let mut deletes: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for mut row in self.query(read, values).await? {
             let id = row.bytes();
@@ -108,12 +109,12 @@ impl StoreDatabase {
         if deletes.is_empty() {
             return Ok(false);
         }
-        let mut statements = [dialect.serialize(), dialect.force_index_scans()].concat();
+        let mut statements = [dialect.read_committed(), dialect.force_index_scans()].concat();
         for (rows, entries) in deletes {
             statements.push(format!("DELETE FROM {rows} AND entry IN ({})", entries.join(", ")));
         }
         let after = self.expected().ok_or(StoreError::Stale)?;
-        self.with_timeout(self.engine.execute(after, statements.join("; "))).await?;
+        self.with_timeout(self.engine.execute(after, statements.join("; "), StatementKind::Background)).await?;
         Ok(true)
     }
 }

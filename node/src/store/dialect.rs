@@ -22,6 +22,8 @@ pub(super) const CREATE_FENCE_TABLE: &str = create_table!();
 /// Statement that serializes fence updates on PostgreSQL.
 pub(crate) const POSTGRES_LOCK: &str = lock!();
 
+const READ_COMMITTED: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
+
 /// The SQL dialects supported by [`Fence`](crate::fence::Fence).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -52,12 +54,20 @@ impl Dialect {
             Self::Sqlite => Vec::new(),
             Self::Postgres => vec![
                 // At a stricter isolation level, the script would not see the commits that it waited for.
-                "SET TRANSACTION ISOLATION LEVEL READ COMMITTED".to_owned(),
+                READ_COMMITTED.to_owned(),
                 POSTGRES_LOCK.to_owned(),
                 // An earlier owner could lock a row again after being terminated, and then freeze. Time out in that
                 // case, so that the next activation attempt can terminate its session.
                 "SET LOCAL lock_timeout = '2s'".to_owned(),
             ],
+        }
+    }
+
+    /// Returns the statements that start a script which can delete the same rows as a concurrent one.
+    pub(super) fn read_committed(self) -> Vec<String> {
+        match self {
+            Self::Sqlite => Vec::new(),
+            Self::Postgres => vec![READ_COMMITTED.to_owned(), "SET LOCAL lock_timeout = '2s'".to_owned()],
         }
     }
 

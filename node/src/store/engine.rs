@@ -193,8 +193,13 @@ pub(crate) trait StoreEngine: fmt::Debug + Send + Sync {
     /// Executes statements that raise fences, and returns the index of a new block of outbox sequence numbers.
     async fn raise(&self, after: Arc<CommitMarker>, statements: String) -> Result<i64, StoreError>;
 
-    /// Executes statements that start with [`Dialect::serialize`].
-    async fn execute(&self, after: Arc<CommitMarker>, statements: String) -> Result<(), StoreError>;
+    /// Executes write statements on the connection for `kind`.
+    async fn execute(
+        &self,
+        after: Arc<CommitMarker>,
+        statements: String,
+        kind: StatementKind,
+    ) -> Result<(), StoreError>;
 
     /// Executes a read-only statement and returns its rows.
     async fn query(&self, statement: Statement) -> Result<Vec<Columns>, StoreError>;

@@ -26,7 +26,7 @@ use super::{
     condition::{StoreCondition, StoreIdentity},
     database::StoreDatabase,
     deletions,
-    engine::{EntityLookup, LookupResult, StoreError},
+    engine::{EntityLookup, LookupResult, StatementKind, StoreError},
     fence::{self, FenceClaim},
     index_stamps::{self, StampUpdate, StoredStamps},
     maintenance::Maintenance,
@@ -348,7 +348,7 @@ impl NodeStore {
     async fn stamp(&self, committer: &Committer, updates: Vec<StampUpdate>) -> GroupResults<()> {
         self.verify(committer).await?;
         let statements = index_stamps::script(self.database.dialect(), &updates);
-        self.checked(|after| self.database.engine.execute(after, statements)).await?;
+        self.checked(|after| self.database.engine.execute(after, statements, StatementKind::Activation)).await?;
         Ok(vec![Ok(()); updates.len()])
     }
 
@@ -370,7 +370,7 @@ impl NodeStore {
         if !statements.is_empty() {
             let dialect = self.database.dialect();
             let script = [dialect.serialize(), dialect.force_index_scans(), statements].concat().join("; ");
-            self.checked(|after| self.database.engine.execute(after, script)).await?;
+            self.checked(|after| self.database.engine.execute(after, script, StatementKind::Activation)).await?;
             // Advance our position, so that we notice if the store loses this transaction.
             self.commit_empty_batch().await?;
         }

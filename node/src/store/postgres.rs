@@ -204,9 +204,19 @@ impl StoreEngine for PostgresEngine {
         block.ok_or_else(|| StoreError::Rejected("table `outpost_activations` is empty".to_owned()))
     }
 
-    async fn execute(&self, after: Arc<CommitMarker>, statements: String) -> Result<(), StoreError> {
+    async fn execute(
+        &self,
+        after: Arc<CommitMarker>,
+        statements: String,
+        kind: StatementKind,
+    ) -> Result<(), StoreError> {
         let script = format!("{statements}; {}", check(&after));
-        self.activations.run(async |client| client.batch_execute(&script).await).await
+        let execute = async |client: &Client| client.batch_execute(&script).await;
+        if kind == StatementKind::Background {
+            self.pool.run(execute).await
+        } else {
+            self.activations.run(execute).await
+        }
     }
 
     async fn query(&self, statement: Statement) -> Result<Vec<Columns>, StoreError> {

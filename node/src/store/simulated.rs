@@ -18,7 +18,7 @@ use super::{
     condition::StoreIdentity,
     database::StoreDatabase,
     dialect::Dialect,
-    engine::{Columns, EntityLookup, LookupResult, Statement, StoreEngine, StoreError},
+    engine::{Columns, EntityLookup, LookupResult, Statement, StatementKind, StoreEngine, StoreError},
     entry::DEAD_LETTER,
     range_read::{RangePage, RangeRead},
     sqlite::SqliteEngine,
@@ -323,8 +323,13 @@ impl StoreEngine for FaultyEngine {
         self.send(self.0.raise(after, statements)).await
     }
 
-    async fn execute(&self, after: Arc<CommitMarker>, statements: String) -> Result<(), StoreError> {
-        self.send(self.0.execute(after, statements)).await
+    async fn execute(
+        &self,
+        after: Arc<CommitMarker>,
+        statements: String,
+        kind: StatementKind,
+    ) -> Result<(), StoreError> {
+        self.send(self.0.execute(after, statements, kind)).await
     }
 
     async fn read(&self, after: Arc<CommitMarker>, reads: Vec<RangeRead>) -> Result<Vec<RangePage>, StoreError> {

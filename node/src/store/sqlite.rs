@@ -366,7 +366,7 @@ impl StoreEngine for SqliteEngine {
         raised.await
     }
 
-    async fn execute(&self, after: Arc<CommitMarker>, statements: String) -> Result<(), StoreError> {
+    async fn execute(&self, after: Arc<CommitMarker>, statements: String, _: StatementKind) -> Result<(), StoreError> {
         let behavior = TransactionBehavior::Immediate;
         self.transact_after(Some(after), &self.writes, behavior, move |sql| sql.execute_batch(&statements)).await
     }

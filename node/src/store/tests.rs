@@ -14,7 +14,7 @@ use super::{
     condition::StoreIdentity,
     database::StoreDatabase,
     dialect::Dialect,
-    engine::{Columns, EntityLookup, LookupResult, Statement, StoreEngine, StoreError},
+    engine::{Columns, EntityLookup, LookupResult, Statement, StatementKind, StoreEngine, StoreError},
     expiry::{ExpiryStatus, ResponseExpiry},
     fence::{Claimant, FenceClaim},
     location::StoreLocation,
@@ -59,8 +59,13 @@ impl StoreEngine for WithholdingEngine {
         self.sqlite.raise(after, statements).await
     }
 
-    async fn execute(&self, after: Arc<CommitMarker>, statements: String) -> Result<(), StoreError> {
-        self.sqlite.execute(after, statements).await
+    async fn execute(
+        &self,
+        after: Arc<CommitMarker>,
+        statements: String,
+        kind: StatementKind,
+    ) -> Result<(), StoreError> {
+        self.sqlite.execute(after, statements, kind).await
     }
 
     async fn read(&self, after: Arc<CommitMarker>, reads: Vec<RangeRead>) -> Result<Vec<RangePage>, StoreError> {
