@@ -238,7 +238,7 @@ impl Module {
             name: collection.name,
             state_type: StateType::of::<T>(),
             position: P::KINDS,
-            version: (collection.versions)().current(),
+            version: versions.current(),
             schema: Arc::new(move || (collection.versions)().schema().clone()),
             upgrade: Arc::new(move |position: &[u8], value: &RowValue| -> Result<RowValue, BoxError> {
                 let (_, value) = decode::<P, V>(&(collection.versions)(), position, value)?;

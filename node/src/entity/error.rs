@@ -71,6 +71,8 @@ pub(super) enum QueryError {
          or add the filtered field to an index"
     )]
     TooManySkipped { subject: String, count: usize, bytes: usize },
+    #[error("{subject} has too many entries of deleted entities in this range; retry once they have been removed")]
+    CleanupPending { subject: String },
     #[error("invalid page token: it was modified, or belongs to a different query")]
     InvalidToken,
     #[error("page token has expired, because the list was rebuilt or deleted; start again from the first page")]
@@ -104,7 +106,9 @@ pub(super) enum QueryError {
 impl From<QueryError> for Status {
     fn from(error: QueryError) -> Self {
         let code = match error {
-            QueryError::NotReady { .. } | QueryError::Store { .. } => Code::Unavailable,
+            QueryError::NotReady { .. } | QueryError::Store { .. } | QueryError::CleanupPending { .. } => {
+                Code::Unavailable
+            }
             QueryError::RowsLost { .. } => Code::DataLoss,
             QueryError::WaitTimedOut { .. } => Code::DeadlineExceeded,
             QueryError::NoStore | QueryError::StaleToken | QueryError::ImportUnfinished { .. } => {

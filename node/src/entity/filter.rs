@@ -1,4 +1,4 @@
-//! Applies the predicates of [`Query::filter`](crate::Query::filter) to rows, and limits how many they can skip.
+//! Applies the predicates of [`Query::filter`](crate::Query::filter) to rows, and limits how many rows a query skips.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -12,6 +12,8 @@ use crate::store::range_read::RangeRow;
 const MAX_SKIPPED_ROWS: usize = 20_000;
 /// Maximum total size of those rows, in bytes.
 const MAX_SKIPPED_BYTES: usize = 32 << 20;
+/// Maximum number of entries of deleted entities that can be skipped to fill one page. They have no values to read.
+const MAX_DELETED_ENTRIES: usize = 100_000;
 
 /// Decodes a row and tests it. This runs module code, which can panic.
 type Predicate = dyn Fn(&RangeRow) -> Result<bool, QueryError> + Send + Sync;
@@ -32,21 +34,39 @@ impl RowFilter {
 
 debug_fields!(RowFilter {});
 
-/// The rows that were read for a page, but didn't match its filters.
+/// The rows that were read for a page, but are not part of it.
 #[derive(Debug, Default)]
 pub(super) struct SkippedRows {
-    pub(super) count: usize,
-    pub(super) bytes: usize,
+    /// The number of rows that didn't match the filters.
+    count: usize,
+    bytes: usize,
+    /// The number of index entries whose entities have been deleted.
+    deleted: usize,
 }
 
 impl SkippedRows {
     pub(super) fn add(&mut self, row: &RangeRow) {
-        self.count += 1;
-        self.bytes += row.size();
+        if row.value.is_some() {
+            self.count += 1;
+            self.bytes += row.size();
+        } else {
+            self.deleted += 1;
+        }
     }
 
     /// Returns the share of the limit that has been used up, where 1.0 is all of it.
     pub(super) fn usage(&self) -> f64 {
-        f64::max(self.count as f64 / MAX_SKIPPED_ROWS as f64, self.bytes as f64 / MAX_SKIPPED_BYTES as f64)
+        let filtered =
+            f64::max(self.count as f64 / MAX_SKIPPED_ROWS as f64, self.bytes as f64 / MAX_SKIPPED_BYTES as f64);
+        filtered.max(self.deleted as f64 / MAX_DELETED_ENTRIES as f64)
+    }
+
+    /// Returns the error for a query of `subject` that has exceeded the limit.
+    pub(super) fn error(&self, subject: String) -> QueryError {
+        if self.deleted > MAX_DELETED_ENTRIES {
+            QueryError::CleanupPending { subject }
+        } else {
+            QueryError::TooManySkipped { subject, count: self.count, bytes: self.bytes }
+        }
     }
 }

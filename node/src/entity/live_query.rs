@@ -39,7 +39,7 @@ use crate::{
 
 /// Minimum interval between two reads of the same query.
 const READ_INTERVAL: Duration = Duration::from_millis(100);
-/// Additional interval after a read whose filters have skipped as many rows as they may.
+/// Additional interval after a read that has skipped as many rows as it may.
 const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(10);
 /// Backoff between reads while the store is unreachable.
 pub(super) const STORE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
@@ -126,7 +126,7 @@ async fn refresh<I>(
         let joined = *joins.borrow_and_update();
         listener.clear();
         let result = match plan.fetch().await {
-            Err(QueryError::Store { .. }) => {
+            Err(QueryError::Store { .. } | QueryError::CleanupPending { .. }) => {
                 failures += 1;
                 sleep(STORE_BACKOFF.jittered(failures)).await;
                 continue;

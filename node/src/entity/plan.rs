@@ -200,15 +200,14 @@ impl QueryPlan {
         let mut rows = Vec::new();
         let mut has_more = true;
         let mut skipped = SkippedRows::default();
-        // This only repeats if a filter has skipped rows, or the transaction has removed many of the stored ones.
+        // This only repeats if rows have been skipped, or the transaction has removed many of the stored ones.
         while has_more && rows.len() <= limit && rows.iter().map(RangeRow::size).sum::<usize>() <= MAX_PAGE_BYTES {
             if skipped.usage() > 1.0 {
                 // The page is full, and we were only looking ahead for the next one.
                 if rows.len() == limit {
                     break;
                 }
-                let SkippedRows { count, bytes } = skipped;
-                return Err(QueryError::TooManySkipped { subject: self.subject(), count, bytes });
+                return Err(skipped.error(self.subject()));
             }
             let page = self.read_stored(&remaining).await?;
             if id.is_some() && id != page.id {
@@ -225,7 +224,7 @@ impl QueryPlan {
                 if rows.len() > limit {
                     break;
                 }
-                if self.matches(&row)? {
+                if row.value.is_some() && self.matches(&row)? {
                     rows.push(row);
                 } else {
                     skipped.add(&row);
@@ -278,15 +277,16 @@ impl QueryPlan {
     fn merge_pending(&self, mut rows: Vec<RangeRow>, range: &RangeRead) -> Vec<RangeRow> {
         if !self.pending.is_empty() {
             rows.retain(|row| !self.pending.contains_key(&row.entry));
-            for (entry, value) in self.pending.iter().filter(|(entry, _)| range.contains(entry)) {
-                rows.push(RangeRow { entry: entry.clone(), key: Key::new(""), value: value.clone() });
+            for (entry, value) in &self.pending {
+                if value.is_some() && range.contains(entry) {
+                    rows.push(RangeRow { entry: entry.clone(), key: Key::new(""), value: value.clone() });
+                }
             }
             rows.sort_by(|one, other| one.entry.cmp(&other.entry));
             if range.is_descending {
                 rows.reverse();
             }
         }
-        rows.retain(|row| row.value.is_some());
         rows
     }
 

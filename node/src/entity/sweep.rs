@@ -16,7 +16,7 @@ use std::{
 };
 
 use futures_util::{
-    FutureExt as _, StreamExt as _, TryStreamExt as _,
+    FutureExt as _, StreamExt as _,
     stream::{self, FuturesUnordered},
 };
 use outpost_proto::shard::{AsKey as _, HashRange, Key};
@@ -115,6 +115,18 @@ impl SweepPass<'_> {
                 self.failures.entry(stamp.name.clone()).or_insert_with(|| text.to_owned());
             }
         }
+    }
+
+    /// Holds back all indexes that could have entries for an entity's rows, which could not be checked or corrected.
+    fn fail_rows(&mut self, key: &Key, error: &BoxError) -> Result<(), BoxError> {
+        let text = format!("failed to update the rows of entity {key:?}: {error}");
+        if self.storage.rows.node.is_unreachable() {
+            return Err(text.into());
+        }
+        for stamp in self.stamps.iter().filter(|stamp| !stamp.is_swept() && stamp.name != KEY_INDEX) {
+            self.failures.entry(stamp.name.clone()).or_insert_with(|| text.clone());
+        }
+        Ok(())
     }
 
     /// Returns the stamps that have not reached the end of the range, and have not had a failure in this pass.
@@ -254,11 +266,18 @@ impl EntityRuntime {
         for (key, collections) in entities {
             inspections.push(self.inspect_rows(storage, key, collections).boxed());
         }
-        let inspections: Vec<_> = stream::iter(inspections).buffered(MAX_ROW_SWEEPS).try_collect().boxed().await?;
+        let inspections: Vec<_> = stream::iter(inspections).buffered(MAX_ROW_SWEEPS).collect().boxed().await;
         let mut repairs = Vec::new();
-        for ((key, collections), mut inspection) in entities.iter().zip(inspections) {
+        for ((key, collections), inspection) in entities.iter().zip(inspections) {
+            let mut inspection = match inspection {
+                Ok(inspection) => inspection,
+                Err(error) => {
+                    pass.fail_rows(key, &error)?;
+                    continue;
+                }
+            };
             if !inspection.outdated.is_empty() {
-                repairs.push(self.repair_rows(storage, key, collections).boxed());
+                repairs.push(self.repair_rows(storage, key, collections).map(move |result| (*key, result)).boxed());
             }
             inspection.outdated.extend(inspection.failures.keys().cloned());
             pass.invalidate(&inspection.outdated, hash).await?;
@@ -267,7 +286,13 @@ impl EntityRuntime {
                 pass.fail_unfinished(&text, false);
             }
         }
-        stream::iter(repairs).buffer_unordered(MAX_ROW_SWEEPS).try_collect().boxed().await
+        let mut repairs = stream::iter(repairs).buffer_unordered(MAX_ROW_SWEEPS).boxed();
+        while let Some((key, result)) = repairs.next().await {
+            if let Err(error) = result {
+                pass.fail_rows(key, &error)?;
+            }
+        }
+        Ok(())
     }
 
     fn inspect(&self, storage: &EntityStorage, key: &Key, row: &Row) -> Inspection {

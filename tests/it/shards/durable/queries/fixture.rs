@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     future::ready,
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
     time::Duration,
@@ -92,6 +92,9 @@ pub(crate) fn with_delete_hook(module: Module) -> Module {
                 methods.outbox.send(card, CardsCall::edit(&script("receipts", &[Op::Push(text)])))?;
             }
         }
+        if card.note == "slow" {
+            methods.rig.latch.pass().await;
+        }
         assert!(card.note != "stuck" || methods.rig.is_hook_fixed.load(SeqCst), "the test has asked for this");
         Ok(())
     })
@@ -157,6 +160,8 @@ pub(crate) struct Reader {
 pub(crate) struct CardRig {
     pub(crate) latch: Latch,
     pub(crate) is_hook_fixed: AtomicBool,
+    /// Replaces the default of `Entities::max_wait` in shards that start from now on.
+    pub(crate) max_wait: OnceLock<Duration>,
     release: Mutex<Release>,
     readers: Mutex<BTreeMap<String, Reader>>,
 }
@@ -167,6 +172,7 @@ impl CardRig {
         Arc::new(Self {
             latch: Latch::default(),
             is_hook_fixed: AtomicBool::new(false),
+            max_wait: OnceLock::new(),
             release,
             readers: Mutex::default(),
         })
@@ -190,10 +196,13 @@ impl CardRig {
     /// Adds the `cards` and `reader` modules to the application of a node that is about to start.
     pub(crate) fn add_to(self: &Arc<Self>, app: App, node: &str) -> App {
         let rig = Arc::clone(self);
-        let new = move |cards: Entities<Card>,
+        let new = move |mut cards: Entities<Card>,
                         outbox: Outbox<CardsHandle>,
                         broadcast: Broadcast<Script>,
                         others: CardsHandle| {
+            if let Some(wait) = rig.max_wait.get() {
+                cards = cards.max_wait(*wait);
+            }
             let methods = CardMethods { rig: Arc::clone(&rig), outbox, broadcast, others };
             ready(Ok::<_, BoxError>(CardsServer::new(cards.serve(methods))))
         };

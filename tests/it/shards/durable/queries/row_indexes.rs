@@ -18,6 +18,10 @@ on_both_engines!(
     watcher_sees_rows_change_leave_and_lose_their_entity,
     index_is_correct_after_every_deployment,
     #[ignore = "slow"]
+    build_passes_a_busy_entity_and_survives_a_crash,
+    #[ignore = "slow"]
+    query_gives_up_on_too_many_entries_of_deleted_entities,
+    #[ignore = "slow"]
     index_stays_correct_through_crashes_and_rebuilds,
 );
 
@@ -173,9 +177,12 @@ async fn index_is_correct_after_every_deployment(engine: Engine) {
     let token = rig.queries("n1").await.index(TEXT).limit(1).await.unwrap().next_token;
 
     let cards = redeploy(&mut cluster, &rig, "1.1.0", with_text).await;
-    while count(&engine, UNSWEPT).await > 0 {
-        cards.edit("ada", &[put(2, &rand::random::<u32>().to_string())]).await.unwrap();
-    }
+    within("the index to be verified", async {
+        while count(&engine, UNSWEPT).await > 0 {
+            cards.edit("ada", &[put(2, &rand::random::<u32>().to_string())]).await.unwrap();
+        }
+    })
+    .await;
     rig.queries("n1").await.index(TEXT).after(&token).await.expect("an unchanged index should stay ready");
 
     redeploy(&mut cluster, &rig, "1.2.0", |it| unindexed(it).index(BACKWARDS)).await;
@@ -196,6 +203,57 @@ async fn index_is_correct_after_every_deployment(engine: Engine) {
     let rows = assert_rows_indexed(&rig.queries("n1").await, TEXT).await;
     cards.edit("ada", &[Op::RemoveRange(0, 1000)]).await.unwrap();
     assert!(rows > 200 && count(&engine, ENTRIES).await == 0 && count(&engine, LISTS).await == 0);
+}
+
+async fn build_passes_a_busy_entity_and_survives_a_crash(engine: Engine) {
+    let (mut cluster, cards, rig) = start_cards(engine.nodes(1), |it| it).await;
+    cards.edit("ada", &vec![push("busy"); 300]).await.unwrap();
+    // This row cannot be indexed, so the sweep keeps starting over.
+    cards.edit("bob", &[push(&"x".repeat(2000))]).await.unwrap();
+    cards.edit("eve", &[push("idle")]).await.unwrap();
+    rig.max_wait.set(Duration::from_millis(300)).unwrap();
+    let cards = redeploy(&mut cluster, &rig, "1.0.0", |it| it.index(TEXT)).await;
+    wait_for_count(&engine, ENTRIES, 301).await;
+
+    rig.latch.shut(true);
+    let disturb = async {
+        rig.latch.reached(1).await;
+        engine.sql(&format!("DELETE FROM {ENTRIES}; DELETE FROM {LISTS}")).await;
+        wait_for_count(&engine, ENTRIES, 1).await;
+        cards.edit("bob", &[put(1, "short")]).await.unwrap();
+        shown_for(&cluster, "cards", "cannot finish index `text`: failed to update the rows of entity \"ada\"").await;
+        refused(rig.queries("n1").await.index(TEXT).await, Code::Unavailable, "it is being built (");
+    };
+    tokio::select! {
+        result = cards.edit("ada", &[Op::Wait]) => panic!("the call should still be running: {result:?}"),
+        () = disturb => {}
+    }
+
+    cluster.kill("n1");
+    cluster.restart("n1").await;
+    assert_eq!(assert_rows_indexed(&rig.queries("n1").await, TEXT).await, 302);
+}
+
+async fn query_gives_up_on_too_many_entries_of_deleted_entities(engine: Engine) {
+    let (_cluster, cards, rig) = start_cards(engine.nodes(1), with_text).await;
+    cards.edit("ada", &[push("kept")]).await.unwrap();
+    let queries = rig.queries("n1").await;
+    assert_rows_indexed(&queries, TEXT).await;
+    // These look like the entries of a deleted entity, but have no lists, so they are not removed in the background.
+    let bytes = match engine {
+        Engine::Sqlite(_) => "CAST('orphan' || n AS BLOB)",
+        Engine::Postgres(_) => "convert_to('orphan' || n, 'UTF8')",
+    };
+    let insert = format!(
+        "WITH RECURSIVE numbers(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < 103000) \
+         INSERT INTO outpost_index_entries SELECT 'cards', 'text', {bytes}, -n, {bytes} FROM numbers"
+    );
+    engine.sql(&insert).await;
+    refused(queries.index(TEXT).await, Code::Unavailable, "too many entries of deleted entities");
+    assert_eq!(queries.index(TEXT).prefix("kept").await.unwrap().items.len(), 1, "other ranges should be readable");
+
+    engine.sql(&format!("DELETE FROM {ENTRIES} AND hash < -5000")).await;
+    assert_eq!(assert_rows_indexed(&queries, TEXT).await, 1);
 }
 
 async fn index_stays_correct_through_crashes_and_rebuilds(engine: Engine) {
