@@ -11,7 +11,10 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::{FutureExt as _, future::join_all};
-use outpost_proto::shard::{HashRange, Key};
+use outpost_proto::{
+    id::ModuleName,
+    shard::{HashRange, Key},
+};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -25,7 +28,7 @@ use crate::{
         index_stamps::KEY_INDEX,
         tombstones::{Deletion, DeletionMode, covered_hashes},
     },
-    supervision::Problem,
+    supervision::{Problem, Supervisor},
 };
 
 /// Number of entities that a shard deletes concurrently.
@@ -36,46 +39,69 @@ const REPORT_DELAY: Duration = Duration::from_secs(10);
 const MISSING_HOOK: &str = "its entities are waiting for an `on_delete` hook that this version doesn't have; deploy a \
                             version with the hook, or with an empty one to skip it";
 
+/// Shows in `outpost status` that a shard's deletions keep failing.
+struct FailureReport<'a> {
+    supervisor: &'a Supervisor,
+    shard: &'a ModuleName,
+    failing_since: Option<Instant>,
+}
+
+impl FailureReport<'_> {
+    /// Records the failure of a step that began at `started_at`.
+    fn add(&mut self, started_at: Instant, prefix: &[u8], error: &BoxError) {
+        if self.failing_since.get_or_insert(started_at).elapsed() >= REPORT_DELAY {
+            let text = format!("failed to delete prefix {:?}: {error}", Key::new(prefix));
+            self.supervisor.report_problem(Problem::Deletion, self.shard, &text);
+        }
+    }
+
+    fn clear(&mut self) {
+        self.failing_since = None;
+        self.supervisor.resolve_problem(Problem::Deletion, self.shard);
+    }
+}
+
 impl EntityRuntime {
     /// Carries out the module's pending deletions in this shard. Never returns.
     pub(super) async fn purge_loop(&self, storage: &EntityStorage) {
-        let supervisor = self.context.tasks.supervisor();
         let shard = self.context.module();
+        let mut report = FailureReport { supervisor: self.context.tasks.supervisor(), shard, failing_since: None };
         let mut tombstones = storage.rows.node.tombstones().subscribe();
         let mut confirmed = BTreeSet::new();
-        let mut failing_since = None;
         loop {
             // A confirmation may have been lost if the store's revision has changed.
             let revision = storage.rows.node.revision();
             let pending = tombstones.borrow_and_update().pending(shard.module());
             confirmed.retain(|(id, at)| *at == revision && pending.iter().any(|deletion| deletion.id == *id));
-            let mut failure = None;
+            let mut has_failed = false;
             for deletion in &pending {
                 if confirmed.contains(&(deletion.id, revision)) {
                     continue;
                 }
-                match self.purge(storage, deletion).boxed().await {
+                match self.purge(storage, deletion, &mut report).boxed().await {
                     Ok(()) => drop(confirmed.insert((deletion.id, revision))),
                     Err(error) => {
-                        failure = Some(format!("failed to delete prefix {:?}: {error}", Key::new(&deletion.prefix)))
+                        report.add(Instant::now(), &deletion.prefix, &error);
+                        has_failed = true;
                     }
                 }
             }
-            if let Some(text) = failure {
-                if failing_since.get_or_insert_with(Instant::now).elapsed() >= REPORT_DELAY {
-                    supervisor.report_problem(Problem::Deletion, shard, &text);
-                }
+            if has_failed {
                 sleep(RETRY_DELAY).await;
             } else {
-                failing_since = None;
-                supervisor.resolve_problem(Problem::Deletion, shard);
+                report.clear();
                 // This can't fail, because `storage` keeps the sender alive.
                 let _ = tombstones.changed().await;
             }
         }
     }
 
-    async fn purge(&self, storage: &EntityStorage, deletion: &Deletion) -> Result<(), BoxError> {
+    async fn purge(
+        &self,
+        storage: &EntityStorage,
+        deletion: &Deletion,
+        report: &mut FailureReport<'_>,
+    ) -> Result<(), BoxError> {
         let node = &storage.rows.node;
         let range = self.context.range();
         let mut stamps = storage.stamps.subscribe();
@@ -96,7 +122,7 @@ impl EntityRuntime {
                 node.update_deletions(vec![node.database.require_hooks(deletion, mode)]).await?;
                 mode = DeletionMode::RunHooks;
             }
-            self.delete_entities(storage, &deletion.prefix).await?;
+            self.delete_entities(storage, &deletion.prefix, report).await?;
             if mode == DeletionMode::DiscardCalls {
                 self.discard_calls(storage, deletion).await?;
             }
@@ -129,7 +155,12 @@ impl EntityRuntime {
         Ok(())
     }
 
-    async fn delete_entities(&self, storage: &EntityStorage, prefix: &[u8]) -> Result<(), BoxError> {
+    async fn delete_entities(
+        &self,
+        storage: &EntityStorage,
+        prefix: &[u8],
+        report: &mut FailureReport<'_>,
+    ) -> Result<(), BoxError> {
         // Start with the entities in memory. Taking their locks waits for the calls that are still running, whose
         // entities might not be in the store yet.
         let mut keys: Vec<Key> = self.table.cells().iter().map(|cell| cell.key.clone()).collect();
@@ -138,7 +169,7 @@ impl EntityRuntime {
         let mut result = Ok(());
         for chunk in keys.chunks(PAGE) {
             self.check_store()?;
-            let deleted = self.delete_all(storage, chunk).await;
+            let deleted = self.delete_all(storage, prefix, chunk, report).await;
             result = result.and(deleted);
         }
         storage.rows.settle().await?;
@@ -149,12 +180,19 @@ impl EntityRuntime {
             let keys = database.keys_with_prefix(&storage.model.module, range, prefix, after.as_ref(), PAGE).await?;
             let Some(last) = keys.last() else { return result };
             after = Some(last.clone());
-            let deleted = self.delete_all(storage, &keys).await;
+            let deleted = self.delete_all(storage, prefix, &keys, report).await;
             result = result.and(deleted);
         }
     }
 
-    async fn delete_all(&self, storage: &EntityStorage, keys: &[Key]) -> Result<(), BoxError> {
+    async fn delete_all(
+        &self,
+        storage: &EntityStorage,
+        prefix: &[u8],
+        keys: &[Key],
+        report: &mut FailureReport<'_>,
+    ) -> Result<(), BoxError> {
+        let started_at = Instant::now();
         let mut deletes = Vec::with_capacity(keys.len());
         for key in keys {
             deletes.push(self.delete_one(storage, key).boxed());
@@ -164,7 +202,9 @@ impl EntityRuntime {
         if deleted.iter().any(Result::is_ok) {
             storage.model.hub().invalidate();
         }
-        deleted.into_iter().collect()
+        let result: Result<(), BoxError> = deleted.into_iter().collect();
+        // If hooks hang, the rest of the attempt can take hours, so don't wait for its end to report this.
+        result.inspect_err(|error| report.add(started_at, prefix, error))
     }
 
     async fn delete_one(&self, storage: &EntityStorage, key: &Key) -> Result<(), BoxError> {

@@ -305,6 +305,26 @@ async fn failing_hook_is_reported_and_retried_after_a_crash(engine: Engine) {
     assert_eq!(received, model.into_keys().collect::<Vec<_>>());
 }
 
+#[tokio::test]
+#[ignore = "slow"]
+async fn hook_that_hangs_times_out_and_is_retried() {
+    let engine = Engine::sqlite();
+    let (cluster, cards, rig) = start_cards(engine.nodes(1), fixture::with_delete_hook).await;
+    let Reader { queries, deleter, .. } = rig.reader("n1").await;
+    cards.set("acme/1", &Card { note: "slow".to_owned(), ..Card::default() }).await.unwrap();
+    rig.latch.shut(true);
+    deleter.delete("acme/").await.unwrap();
+    rig.latch.reached(1).await;
+    // The timeout is longer than a test waits for a condition.
+    tokio::time::sleep(Duration::from_secs(55)).await;
+    shown_for(&cluster, "cards", "`on_delete` timed out after 60s for \"acme/1\"").await;
+
+    rig.latch.shut(false);
+    cluster.wait_deleted().await;
+    wait_for_count(&engine, "outpost_outbox", 0).await;
+    assert_eq!(receipts(&queries).await, ["acme/1"]);
+}
+
 async fn deploy(cluster: &mut TestCluster, rig: &Arc<CardRig>, has_counter: bool) {
     let rig = Arc::clone(rig);
     cluster.upgrade(move || if has_counter { rig.app_with_counter("n1") } else { rig.app("n1") }).await;
