@@ -26,7 +26,7 @@ use crate::{
 };
 
 const LIMIT: u32 = 100;
-/// The default burst for this limit.
+/// The number of calls that the limit allows in 100 ms.
 const BURST: u32 = 10;
 const TOLERANCE: f64 = 0.05;
 const SENDER_SHARDS: u16 = 4;

@@ -7,16 +7,14 @@ use outpost_proto::shard::Key;
 /// Name of the built-in module that stores enqueued calls and enforces limits.
 pub(crate) const QUEUES_MODULE: &str = "outpost-queues";
 
-/// The default burst is the number of calls that a rate allows in this time.
-const DEFAULT_BURST_TIME: Duration = Duration::from_millis(100);
-
 /// A limit on how often a method is called, for use with [`Queue::rate`](crate::Queue::rate).
 ///
-/// Calls are spread evenly over time. After an idle period, up to [`burst`](Rate::burst) calls can start within 50 ms.
-/// No interval therefore contains more calls than the rate allows plus one burst.
+/// Calls are spread evenly, and no period contains more of them than the rate allows, so you can use a provider's quota
+/// as it is. This holds as long as the time that calls take to arrive varies by less than the
+/// [margin](Rate::margin), which costs some throughput: a limit of 100 calls per second sustains 87.
 ///
 /// The state of a rate limit is kept in memory. When the `outpost-queues` module starts or moves, it assumes that the
-/// burst has just been used. For rates below one call per second, it lets the next call start after a second.
+/// limit has just been reached. For rates below one call per second, it lets the next call start after a second.
 ///
 /// # Examples
 ///
@@ -29,15 +27,16 @@ const DEFAULT_BURST_TIME: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
 pub struct Rate {
-    calls: u32,
-    period: Duration,
-    burst: Option<u32>,
+    pub(crate) calls: u32,
+    pub(crate) period: Duration,
+    pub(crate) burst: Option<u32>,
+    pub(crate) margin: Option<Duration>,
 }
 
 impl Rate {
     /// Allows `calls` calls in each `period`.
     pub const fn new(calls: u32, period: Duration) -> Self {
-        Self { calls, period, burst: None }
+        Self { calls, period, burst: None, margin: None }
     }
 
     /// Allows `calls` calls per second.
@@ -55,20 +54,20 @@ impl Rate {
         Self::new(calls, Duration::from_secs(3600))
     }
 
-    /// Sets the number of calls that can start in quick succession after an idle period.
+    /// Turns the limit into a token bucket, which lets this many calls start in quick succession after an idle period.
     ///
-    /// Defaults to the number of calls that the rate allows in 100 ms, rounded up.
+    /// The full rate is then sustained, and a period can contain up to one burst more than the rate allows.
     pub const fn burst(self, calls: u32) -> Self {
         Self { burst: Some(calls), ..self }
     }
 
-    /// Returns the time between two calls.
-    pub(crate) fn interval(self) -> Duration {
-        (self.period / self.calls).max(Duration::from_nanos(1))
-    }
-
-    pub(crate) fn burst_size(self) -> u32 {
-        self.burst.unwrap_or_else(|| DEFAULT_BURST_TIME.as_nanos().div_ceil(self.interval().as_nanos()) as u32)
+    /// Sets how much later than the others a call can arrive without the limit being exceeded.
+    ///
+    /// Defaults to 100 ms, or a tenth of the period if that is shorter. Raise it if a provider still rejects calls,
+    /// for example on a busy node or a slow network. A rate with a [burst](Rate::burst) delays part of the burst instead
+    /// of lowering its throughput, so its margin is at most half of the time in which the burst would normally be spent.
+    pub const fn margin(self, margin: Duration) -> Self {
+        Self { margin: Some(margin), ..self }
     }
 
     fn is_valid(self) -> bool {

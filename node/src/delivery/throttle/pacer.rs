@@ -8,10 +8,12 @@ use crate::module::Rate;
 
 /// Maximum delay of the first call after a start.
 const MAX_FIRST_DELAY: Duration = Duration::from_secs(1);
-/// How much of the burst is held back, because calls take varying amounts of time to reach their method.
+/// Default allowance for the varying amounts of time that calls take to reach their method.
 ///
-/// Without this margin, a full burst and a few slow calls before it would together exceed the limit.
-const JITTER_MARGIN: Duration = Duration::from_millis(50);
+/// Without this margin, a few slow calls and the ones that follow them would together exceed the limit.
+const DEFAULT_MARGIN: Duration = Duration::from_millis(100);
+/// How late a timer can be without lowering a rate that has no burst.
+const TIMER_TOLERANCE: Duration = Duration::from_millis(50);
 
 /// The state of one rate limit. Times are measured from an arbitrary, fixed point.
 #[derive(Debug)]
@@ -26,10 +28,20 @@ pub(super) struct Pacer {
 impl Pacer {
     /// Creates a pacer that assumes that a previous owner used up the burst at the time `started`.
     pub(super) fn new(rate: Rate, started: Duration) -> Self {
-        let interval = rate.interval();
-        let burst_time = interval.saturating_mul(rate.burst_size() - 1);
-        // Keep some tolerance in any case, or late timers would lower the rate.
-        let tolerance = burst_time - JITTER_MARGIN.min(burst_time / 2);
+        let margin = rate.margin.unwrap_or(DEFAULT_MARGIN.min(rate.period / 10));
+        // There has to be some tolerance in both cases, or late timers would lower the rate.
+        let interval;
+        let tolerance;
+        if let Some(burst) = rate.burst {
+            interval = rate.period / rate.calls;
+            let burst_time = interval.saturating_mul(burst - 1);
+            tolerance = burst_time - margin.min(burst_time / 2);
+        } else {
+            // A call can start early by the tolerance, and another one can arrive late by the margin.
+            tolerance = TIMER_TOLERANCE.min(rate.period / 20);
+            interval = rate.period.saturating_add(tolerance).saturating_add(margin) / rate.calls;
+        }
+        let interval = interval.max(Duration::from_nanos(1));
         let next = (started + interval.min(MAX_FIRST_DELAY)).saturating_add(tolerance);
         Self { interval, tolerance, next }
     }
@@ -70,7 +82,7 @@ mod tests {
     fn burst_is_only_available_after_an_idle_period() {
         let mut pacer = Pacer::new(Rate::per_second(10).burst(3), Duration::ZERO);
         assert_eq!(saturate(&mut pacer, Duration::ZERO, Duration::ZERO, 3), [100, 200, 300]);
-        assert_eq!(saturate(&mut pacer, Duration::from_secs(5), Duration::ZERO, 5), [5000, 5000, 5050, 5150, 5250]);
+        assert_eq!(saturate(&mut pacer, Duration::from_secs(5), Duration::ZERO, 5), [5000, 5000, 5100, 5200, 5300]);
     }
 
     #[test]
@@ -84,7 +96,29 @@ mod tests {
 
     #[test]
     fn late_timers_do_not_lower_the_rate() {
-        let mut pacer = Pacer::new(Rate::per_second(100), Duration::ZERO);
-        assert_eq!(saturate(&mut pacer, Duration::ZERO, Duration::from_millis(3), 1000)[999], 10_003);
+        for (rate, last) in [(Rate::per_second(100), 11_503), (Rate::per_second(100).burst(10), 10_003)] {
+            let mut pacer = Pacer::new(rate, Duration::ZERO);
+            assert_eq!(saturate(&mut pacer, Duration::ZERO, Duration::from_millis(3), 1000)[999], last);
+        }
+    }
+
+    #[test]
+    fn no_period_exceeds_a_rate_without_a_burst() {
+        let millis = Duration::from_millis;
+        for (rate, shortest_ms) in [
+            (Rate::per_second(1), 1100),
+            (Rate::per_second(4), 1100),
+            (Rate::per_second(100), 1100),
+            (Rate::per_minute(5), 60_100),
+            (Rate::new(2, millis(100)), 110),
+            (Rate::per_second(5).margin(millis(400)), 1400),
+        ] {
+            let mut pacer = Pacer::new(rate, Duration::ZERO);
+            let calls = rate.calls as usize;
+            let mut starts = saturate(&mut pacer, Duration::ZERO, Duration::ZERO, 3 * calls);
+            starts.extend(saturate(&mut pacer, Duration::from_secs(3600), Duration::ZERO, 3 * calls));
+            let shortest = starts.windows(calls + 1).map(|it| it[calls] - it[0]).min();
+            assert_eq!(shortest, Some(shortest_ms), "{rate:?}");
+        }
     }
 }
