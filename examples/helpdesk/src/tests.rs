@@ -140,7 +140,7 @@ async fn teams_are_isolated_and_can_be_deleted() {
     let mut eve = Browser::sign_up(&cluster, "eve", "valid").await;
     let ticket = ada.open("Secret plans").await;
     assert_eq!(eve.get(&ticket).await.status(), StatusCode::NOT_FOUND);
-    assert_eq!(eve.post(&ticket, &[("closed", "true")]).await.status(), StatusCode::BAD_REQUEST);
+    assert_eq!(eve.post(&ticket, &[("closed", "true")]).await.status(), StatusCode::NOT_FOUND);
     assert!(ada.page("/").await.contains("Secret plans") && !eve.page("/").await.contains("Secret plans"));
 
     let mut bob = Browser::new(&cluster);

@@ -46,7 +46,7 @@ impl KeyedTickets for Tickets {
     }
 
     async fn update(&self, ticket: &mut Entity<Ticket>, request: Ticket) -> Result<(), Status> {
-        require(ticket.exists(), "This ticket does not exist.")?;
+        ticket.must_exist()?;
         require(request.assignee.is_empty() || team_of(&request.assignee) == team_of(&ticket.id), "Unknown assignee.")?;
         ticket.closed = request.closed;
         ticket.assignee = request.assignee;

@@ -242,6 +242,30 @@ impl<T: ?Sized> Entity<T> {
         self.exists
     }
 
+    /// Checks that the entity [exists](Entity::exists). Call this first in a method that must not create it.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NOT_FOUND` if the entity has never been changed or has been deleted.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use outpost::prelude::*;
+    /// fn rename(name: &mut Entity<String>, new_name: String) -> Result<(), Status> {
+    ///     name.must_exist()?;
+    ///     **name = new_name;
+    ///     Ok(())
+    /// }
+    ///
+    /// let mut name = Entity::detached("ada", String::new());
+    /// name.delete();
+    /// assert_eq!(rename(&mut name, "Ada".to_owned()).unwrap_err().code(), tonic::Code::NotFound);
+    /// ```
+    pub fn must_exist(&self) -> Result<(), Status> {
+        if self.exists { Ok(()) } else { Err(Status::not_found(format!("{:?} does not exist", self.key))) }
+    }
+
     /// Waits until the state that the current method started from is durable.
     ///
     /// On a busy entity, a mutating method can start while the changes of earlier methods are still being committed.
