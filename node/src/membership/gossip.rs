@@ -669,7 +669,8 @@ impl SyncTask {
             if member.alive && self.foreign.insert(member.cluster.clone()) {
                 warn!(
                     node_id = %self.node, peer_node_id = %node, address = %member.address, cluster = member.cluster,
-                    "ignoring gossip from a node in another cluster; check that no seed points to that cluster"
+                    "ignoring gossip from a node in another cluster; unless this cluster has just replaced that one, \
+                     check that they don't share seeds or a store"
                 );
             }
         }

@@ -370,7 +370,10 @@ impl Succession {
             match self.assess(&record, &mut timer).await {
                 // Release the record before restarting, so that the next process doesn't have to wait for another lease.
                 ClusterStatus::Gone if self.table.release(&record.version).await == Ok(true) => {
-                    tracing::warn!(status = log.status(), "no leader was elected within a lease");
+                    tracing::warn!(
+                        status = log.status(),
+                        "no node has written a heartbeat to the store for a whole lease"
+                    );
                     return Eviction::MajorityLost;
                 }
                 ClusterStatus::Running => {
