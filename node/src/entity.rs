@@ -47,6 +47,7 @@ mod queues_module;
 mod recall;
 mod receivers;
 mod registration;
+mod row_fields;
 mod row_index;
 mod run_to_end;
 mod sizes;

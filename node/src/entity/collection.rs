@@ -8,10 +8,12 @@ use tonic::Status;
 
 use super::{
     error::{EntityError, QueryError},
+    model::EntityModel,
     ordered::{self, IndexValue},
     page::RowDecoder,
     plan::{MAX_LIMIT, QueryPlan},
     query::Query,
+    row_fields::UnknownRowFields,
     value::{Entity, EntityState},
     versions::Versions,
 };
@@ -89,7 +91,7 @@ impl<T: 'static, P: IndexValue, V: CollectionValue> Collection<T, P, V> {
 
     /// Sets the version history of the rows. Older rows are upgraded whenever they are read.
     ///
-    /// Unlike an entity's state, a row that is read and written back loses the fields that `V` doesn't have.
+    /// Adding a field with `#[serde(default)]` doesn't need a new version.
     #[must_use]
     pub const fn versions(self, versions: fn() -> Versions<V>) -> Self {
         Self { name: self.name, versions, _types: PhantomData }
@@ -99,23 +101,32 @@ impl<T: 'static, P: IndexValue, V: CollectionValue> Collection<T, P, V> {
     ///
     /// Like any other write, this creates the entity if it doesn't exist.
     ///
+    /// If the transaction has read the row with [`Collection::get`] or [`Collection::query`], the row keeps any fields
+    /// that `V` doesn't have, such as those that a newer version added before a rollback. Otherwise, it loses them.
+    ///
     /// # Errors
     ///
     /// - `INVALID_ARGUMENT` if the position or the row is too large.
     /// - `RESOURCE_EXHAUSTED` if the transaction has reached its limit.
     /// - `FAILED_PRECONDITION` if an operator is importing the entity, or the import was interrupted.
-    /// - `INTERNAL` if the module doesn't declare the collection, or if the value would not survive a serialization
-    ///   round trip.
+    /// - `INTERNAL` if the module doesn't declare the collection, if the value would not survive a serialization
+    ///   round trip, or if the row has an unknown field that cannot be preserved.
     pub fn put(self, entity: &mut Entity<T>, position: &P, value: &V) -> Result<(), Status> {
         let name = self.name;
-        let value =
+        let mut value =
             self.encode(value).map_err(|error| QueryError::UnserializableRow { name, problem: error.to_string() })?;
         entity.collection_model::<P>(name)?;
         // The rest of the import would end up behind this row, where followers don't look.
         if entity.has_stored_rows() && !entity.stored_metadata().unfinished_import.is_empty() {
             return Err(QueryError::ImportUnfinished { name }.into());
         }
-        Ok(entity.write_row(name, ordered::encode(position), Some(value))?)
+        let position = ordered::encode(position);
+        if let Some(fields) = entity.unknown_row_fields()
+            && let Err(error) = fields.restore(name, &position, &mut value)
+        {
+            return Err(QueryError::UnserializableRow { name, problem: error.to_string() }.into());
+        }
+        Ok(entity.write_row(name, position, Some(value))?)
     }
 
     /// Removes the row at `position`, if it exists, as part of the entity's current transaction.
@@ -184,7 +195,13 @@ impl<T: 'static, P: IndexValue, V: CollectionValue> Collection<T, P, V> {
             plan.pending = entity.pending_rows(self.name);
             plan
         });
-        Query::new(plan, self.decoder())
+        let mut decoder = self.decoder();
+        if let Some(fields) = entity.unknown_row_fields()
+            && let Ok(QueryPlan { model: Some(model), .. }) = &plan
+        {
+            decoder = with_recording(decoder, fields.clone(), Arc::clone(model), self.name);
+        }
+        Query::new(plan, decoder)
     }
 
     pub(super) fn decoder(self) -> RowDecoder<(P, V)> {
@@ -195,6 +212,22 @@ impl<T: 'static, P: IndexValue, V: CollectionValue> Collection<T, P, V> {
     fn encode(self, value: &V) -> Result<RowValue, EntityError> {
         Ok(RowValue { version: (self.versions)().current().into(), json: json::encode_checked(value)?.into() })
     }
+}
+
+/// Wraps a decoder so that it sets aside the unknown fields of each row.
+fn with_recording<I: 'static>(
+    decoder: RowDecoder<I>,
+    fields: UnknownRowFields,
+    model: Arc<EntityModel>,
+    name: &'static str,
+) -> RowDecoder<I> {
+    Arc::new(move |row: &RangeRow, value: &RowValue| {
+        let item = decoder(row, value)?;
+        if let Some(collection) = model.collections.iter().find(|it| it.name == name) {
+            fields.record(collection, &row.entry, value);
+        }
+        Ok(item)
+    })
 }
 
 fn decode<P: IndexValue, V: CollectionValue>(
@@ -243,6 +276,10 @@ impl Module {
             upgrade: Arc::new(move |position: &[u8], value: &RowValue| -> Result<RowValue, BoxError> {
                 let (_, value) = decode::<P, V>(&(collection.versions)(), position, value)?;
                 Ok(collection.encode(&value)?)
+            }),
+            unknown_fields: Arc::new({
+                let versions = versions.clone();
+                move |value| Ok(versions.unknown_fields(value.version, &value.json)?)
             }),
             row_type: TypeId::of::<(Key, P, V)>(),
             decode: Arc::new(move |key, position, value| {

@@ -64,7 +64,9 @@ impl<'a> EntityTransaction<'a> {
     /// Starts a transaction on an entity that has already been loaded.
     #[inline]
     pub(super) fn begin(entities: &'a EntityRuntime, cell: &'a EntityCell, locked: EntityWriteGuard<'a>) -> Self {
-        let entity = locked.as_ref().expect("the entity must be loaded before starting a transaction").working_copy();
+        let mut entity =
+            locked.as_ref().expect("the entity must be loaded before starting a transaction").working_copy();
+        entity.preserve_row_fields();
         Self { entities, cell, locked, entity, is_purge: false }
     }
 

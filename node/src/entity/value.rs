@@ -19,6 +19,7 @@ use super::{
     metadata::{EntityMetadata, PendingRows},
     model::EntityModel,
     ordered::{IndexValue, MAX_VALUE_LEN},
+    row_fields::UnknownRowFields,
 };
 use crate::{
     context::chain,
@@ -138,6 +139,8 @@ pub(super) struct EntityExtras {
     rows: Option<Box<PendingRows>>,
     /// The location of the entity's collections, or `None` if its module doesn't declare any.
     row_source: Option<RowSource>,
+    /// This is only set during a transaction on an entity that has stored rows.
+    unknown_row_fields: Option<UnknownRowFields>,
 }
 
 #[derive(Debug, Clone)]
@@ -207,6 +210,9 @@ impl<T: Default> Entity<T> {
             extras.reminders.clear();
             extras.unknown = None;
             extras.rows = None;
+            if let Some(fields) = &extras.unknown_row_fields {
+                fields.forget_all();
+            }
         }
         self.discard_stored_rows();
         self.state = T::default();
@@ -473,6 +479,20 @@ impl<T: ?Sized> Entity<T> {
         }
     }
 
+    /// Starts preserving the unknown fields of the rows that are read, until the commit.
+    #[inline]
+    pub(super) fn preserve_row_fields(&mut self) {
+        if let Some(extras) = &mut self.extras
+            && self.metadata.as_ref().is_some_and(|metadata| metadata.collections_id.is_some())
+        {
+            extras.unknown_row_fields = Some(UnknownRowFields::default());
+        }
+    }
+
+    pub(super) fn unknown_row_fields(&self) -> Option<&UnknownRowFields> {
+        self.extras.as_ref()?.unknown_row_fields.as_ref()
+    }
+
     fn rows(&self) -> Option<&PendingRows> {
         self.extras.as_ref()?.rows.as_deref()
     }
@@ -522,6 +542,8 @@ impl<T: ?Sized> Entity<T> {
             if rows.last_positions.get(name).is_none_or(|last| *last < position) {
                 rows.last_positions.insert(name, position.clone());
             }
+        } else if let Some(fields) = &extras.unknown_row_fields {
+            fields.forget(name, &position);
         }
         rows.writes.insert((name, position), value);
         self.is_changed = true;
@@ -562,6 +584,7 @@ impl ErasedEntity {
         self.is_changed = false;
         let Some(extras) = &mut self.extras else { return };
         extras.idempotency_key = None;
+        extras.unknown_row_fields = None;
         for reminder in &mut extras.reminders {
             reminder.resolve_delay(&now);
         }

@@ -23,7 +23,7 @@ use crate::{
         error::StateError,
         format::StateFormat,
         schema,
-        unknown_fields::{self, Decoded},
+        unknown_fields::{self, Decoded, UnknownFields},
     },
 };
 
@@ -181,6 +181,12 @@ impl<T: Serialize + DeserializeOwned> Versions<T> {
             None => format.decode(encoded),
         }));
         Ok(decoded.map_err(|panic| EntityError::Panicked(panic_text(&*panic)))??)
+    }
+
+    /// Returns the fields of a JSON value that `T` doesn't have, or an error if they cannot be preserved. Never panics.
+    pub(super) fn unknown_fields(&self, version: i64, json: &[u8]) -> Result<Option<Box<UnknownFields>>, EntityError> {
+        let decoded = catch_unwind(AssertUnwindSafe(|| self.read(version, StateFormat::Json, json)));
+        Ok(decoded.map_err(|panic| EntityError::Panicked(panic_text(&*panic)))??.unknown)
     }
 
     /// Returns the function that upgrades `version`, or `None` if it is the current version.

@@ -11,7 +11,7 @@ use outpost_placement::StateSchema;
 use outpost_proto::shard::Key;
 use tonic::Status;
 
-use crate::{BoxError, store::batch::RowValue};
+use crate::{BoxError, state::unknown_fields::UnknownFields, store::batch::RowValue};
 
 /// Maximum length of an index or collection name.
 const MAX_NAME_LEN: usize = 63;
@@ -60,6 +60,9 @@ pub(crate) struct IndexDefinition {
 
 debug_fields!(IndexDefinition { name, definition });
 
+/// Returns the fields of a row that its type doesn't have, or an error if they cannot be preserved. Never panics.
+type FindUnknownFields = Arc<dyn Fn(&RowValue) -> Result<Option<Box<UnknownFields>>, BoxError> + Send + Sync>;
+
 #[derive(Clone)]
 pub(crate) struct CollectionDefinition {
     pub(crate) name: &'static str,
@@ -73,6 +76,7 @@ pub(crate) struct CollectionDefinition {
     /// The type that `decode` returns.
     pub(crate) row_type: TypeId,
     pub(crate) decode: RowDecode,
+    pub(crate) unknown_fields: FindUnknownFields,
 }
 
 debug_fields!(CollectionDefinition { name, position });

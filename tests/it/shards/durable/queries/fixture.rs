@@ -64,6 +64,20 @@ pub(crate) const TEXT: Index<Card, String, IndexedLine> = Index::rows("text", LI
     non_empty(text)
 });
 
+pub(crate) const SEATS: Collection<Card, u64, Seat> = Collection::new("seats");
+
+/// A row that is a struct, and can therefore have unknown fields.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Seat {
+    price: u32,
+    guests: Vec<Guest>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Guest {
+    name: String,
+}
+
 pub(crate) fn non_empty(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
@@ -111,6 +125,11 @@ pub(crate) enum Op {
     Remove(u64),
     /// Removes the rows from the first position up to, but not including, the second.
     RemoveRange(u64, u64),
+    /// Reads a seat and puts it back with a higher price.
+    RaisePrice(u64),
+    /// Writes a default seat without reading it.
+    PutSeat(u64),
+    RemoveSeat(u64),
     /// Adds one row to the response, if it exists.
     ReadRow(u64),
     /// Adds all rows to the response, reading two at a time.
@@ -269,6 +288,13 @@ impl CardMethods {
             Op::Put(position, text) => LINES.put(card, &position, &text)?,
             Op::Remove(position) => LINES.remove(card, &position)?,
             Op::RemoveRange(start, end) => drop(LINES.remove_range(card, start..end).await?),
+            Op::RaisePrice(position) => {
+                let mut seat = SEATS.get(card, &position).await?.unwrap();
+                seat.price += 1;
+                SEATS.put(card, &position, &seat)?;
+            }
+            Op::PutSeat(position) => SEATS.put(card, &position, &Seat::default())?,
+            Op::RemoveSeat(position) => SEATS.remove(card, &position)?,
             Op::ReadRow(position) => rows.extend(LINES.get(card, &position).await?.map(|text| (position, text))),
             Op::ReadRows { is_descending } => {
                 let query = LINES.query(card).limit(2);
