@@ -1,4 +1,4 @@
-//! Checks the indexes and the collection of the `vault` module (INV-21 and INV-22).
+//! Checks the indexes and collections of the `vault` module (INV-21 and INV-22).
 //!
 //! The index entries are compared with the stored lists after each commit. This check also holds after a rollback,
 //! which restores all tables together.
@@ -12,7 +12,10 @@ use outpost::{Key, simulation};
 
 use crate::{
     book,
-    indexes::{CLAIM_NAME, ENTRIES_NAME, KEYS, LENGTH_NAME, claim_of, is_disabled, is_rejected},
+    indexes::{
+        BY_SUMMARY_NAME, CLAIM_NAME, ENTRIES_NAME, KEYS, LENGTH_NAME, SUMMARIZED_KEYS, claim_of, is_disabled,
+        is_rejected, summary_of,
+    },
     shards::{self, VAULT},
 };
 
@@ -35,6 +38,7 @@ pub(crate) fn check() {
     let mut holders: BTreeMap<u64, u32> = BTreeMap::new();
     let mut claims = BTreeSet::new();
     let mut lengths = BTreeSet::new();
+    let mut summaries = Vec::new();
     // No method stores an empty list, so an empty list means that the entity doesn't exist.
     for (number, list) in lists.iter().filter(|(_, list)| !list.is_empty()) {
         let key = Key::new(number);
@@ -45,6 +49,9 @@ pub(crate) fn check() {
             }
             claims.insert((encode(claim), key.as_bytes().to_vec()));
         }
+        if *number < SUMMARIZED_KEYS {
+            summaries.push(encode(summary_of(*number, list)));
+        }
         // An entry of a non-unique index ends with a zero and the key.
         let mut entry = encode(list.len() as u64);
         entry.push(0);
@@ -53,6 +60,22 @@ pub(crate) fn check() {
     }
     check_entries(LENGTH_NAME, &lengths);
     check_entries(CLAIM_NAME, &claims);
+    check_summaries(summaries);
+}
+
+/// Checks that the row index has exactly one entry for each of the `expected` values.
+fn check_summaries(mut expected: Vec<Vec<u8>>) {
+    expected.sort();
+    let mut stored = Vec::new();
+    for (mut entry, row) in simulation::stored_index_entries(VAULT, BY_SUMMARY_NAME) {
+        // The value is followed by a zero and the address of the row.
+        entry.truncate(entry.len() - row.len() - 1);
+        stored.push(entry);
+    }
+    if stored != expected {
+        let text = format!("index `{BY_SUMMARY_NAME}` has the values {stored:02x?} instead of {expected:02x?}");
+        book::violation("INV-21, entries", text);
+    }
 }
 
 /// Encodes a value independently of the node's own code.
@@ -82,7 +105,7 @@ fn check_rows(number: u32, list: &[String]) {
     }
 }
 
-/// Checks that the collections match the lists, that no rejected call has changed a list, and that both indexes can be
+/// Checks that the collections match the lists, that no rejected call has changed a list, and that all indexes can be
 /// queried. Lists only grow, so a wrong entry is still there at the end of the run.
 pub(crate) fn last_check() {
     if is_disabled() {
@@ -99,7 +122,7 @@ pub(crate) fn last_check() {
             }
         }
     }
-    for name in [LENGTH_NAME, CLAIM_NAME] {
+    for name in [LENGTH_NAME, CLAIM_NAME, BY_SUMMARY_NAME] {
         if !simulation::is_index_ready(VAULT, name) {
             book::violation(
                 "INV-21, not ready",

@@ -1,7 +1,8 @@
-//! The indexes and the collection of the `vault` module.
+//! The indexes and collections of the `vault` module.
 //!
 //! Every list is indexed by its length, and mirrors its entries in a collection. An entry whose ID ends in `@` and a
-//! number claims that number in a unique index, until the next entry is appended to the same list.
+//! number claims that number in a unique index, until the next entry is appended to the same list. Some lists also
+//! overwrite an indexed row with their length.
 
 use std::{cell::RefCell, collections::BTreeSet};
 
@@ -15,10 +16,17 @@ pub(crate) type List = Vec<String>;
 pub(crate) const LENGTH_NAME: &str = "length";
 pub(crate) const CLAIM_NAME: &str = "claim";
 pub(crate) const ENTRIES_NAME: &str = "entries";
+pub(crate) const BY_SUMMARY_NAME: &str = "by-summary";
+
+/// Number of keys that have a summary row. Replacing an indexed row waits for earlier commits, so it is left to the other
+/// keys to exercise calls that run ahead of them.
+pub(crate) const SUMMARIZED_KEYS: u32 = 2;
 
 pub(crate) const LENGTH: Index<List, u64> = Index::new(LENGTH_NAME, |list| Some(list.len() as u64));
 const CLAIM: Index<List, u64> = Index::unique(CLAIM_NAME, |list| claim_of(list.key(), list.as_slice()));
 pub(crate) const ENTRIES: Collection<List, u64, String> = Collection::new(ENTRIES_NAME);
+pub(crate) const SUMMARY: Collection<List, u64, u64> = Collection::new("summary");
+const BY_SUMMARY: Index<List, u64, (Key, u64, u64)> = Index::rows(BY_SUMMARY_NAME, SUMMARY, |(.., it)| Some(*it));
 
 /// Number of values that the lists compete for.
 const CLAIMS: u64 = 2;
@@ -34,9 +42,14 @@ thread_local! {
     static CHECKS: RefCell<IndexChecks> = RefCell::default();
 }
 
-/// Adds the indexes and the collection to a module.
+/// Adds the indexes and collections to a module.
 pub(crate) fn declare(module: Module) -> Module {
-    module.index(LENGTH).index(CLAIM).collection(ENTRIES)
+    module.index(LENGTH).index(CLAIM).collection(ENTRIES).collection(SUMMARY).index(BY_SUMMARY)
+}
+
+/// Returns the value of a list's summary row, which no other list can have.
+pub(crate) fn summary_of(key: u32, list: &[String]) -> u64 {
+    u64::from(key) << 32 | list.len() as u64
 }
 
 /// Disables the checks if an unrelated safety rule is `broken`.

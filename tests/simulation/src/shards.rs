@@ -184,8 +184,13 @@ impl KeyedVault for Vault {
         let id = if entry.fails { format!("{UNCOMMITTED}{}", entry.id) } else { entry.id.clone() };
         self.pushed.publish(list, &Pushed { key: entry.key + KEYS, id })?;
         let row = entry.id.clone();
+        let key = entry.key;
         let listed = self.shard.push(list, entry).await?;
         indexes::ENTRIES.push(list, &row)?;
+        if key < indexes::SUMMARIZED_KEYS {
+            let summary = indexes::summary_of(key, list.as_slice());
+            indexes::SUMMARY.put(list, &0, &summary)?;
+        }
         Ok(listed)
     }
 
