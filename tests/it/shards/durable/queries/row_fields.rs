@@ -2,7 +2,9 @@
 
 use super::*;
 
-const SEAT_ROWS: &str = "SELECT value FROM outpost_collection_rows WHERE name = 'seats' ORDER BY entry";
+/// Leaves out the rows of deleted entities, which are removed in the background.
+const SEAT_ROWS: &str = "SELECT value FROM outpost_collection_rows \
+                         WHERE id IN (SELECT id FROM outpost_collections WHERE key IS NOT NULL) ORDER BY entry";
 
 /// Starts a cluster in which `ada` has four seats, which a newer version has stored as `json`.
 async fn start_with_seats(engine: &Engine, json: &str) -> (TestCluster, CardClient) {
@@ -22,8 +24,7 @@ async fn unknown_fields_stay_with_a_row_that_was_read() {
     assert_eq!(engine.sql(SEAT_ROWS).await[..3], [r#"{"price":7,"guests":[],"occasion":"birthday"}"#, new, new]);
 
     cards.edit("ada", &[Op::RaisePrice(4), Op::Delete, Op::PutSeat(4)]).await.unwrap();
-    let rows = engine.sql(SEAT_ROWS).await;
-    assert_eq!(rows.iter().filter(|row| *row == new).count(), 3, "a new entity should not inherit fields: {rows:?}");
+    assert_eq!(engine.sql(SEAT_ROWS).await, [new], "a new entity should not inherit fields");
 }
 
 #[tokio::test]
