@@ -25,8 +25,8 @@ impl Teams {
 impl KeyedTeams for Teams {
     type State = Team;
 
-    async fn start(&self, team: &mut Entity<Team>, request: Team) -> Result<(), Status> {
-        **team = Team { webhook: team.webhook.clone(), ..request }; // The owner may have set one before we got here.
+    async fn start(&self, team: &mut Entity<Team>, Team { id, name, email, card, .. }: Team) -> Result<(), Status> {
+        **team = Team { id, name, email, card, ..team.clone() }; // Other calls can arrive first, so keep their changes.
         team.remind("digest", TeamsCall::send_digest(team).cron(&Cron::new("0 3 * * *", "UTC")?))?;
         self.0.send(team, ProvidersCall::charge(team).within(DAY).reply_to(TeamsCall::charged))
     }

@@ -104,12 +104,16 @@ impl Providers for Recorder {
 async fn onboarding_and_digest_follow_the_clock() {
     let providers = Recorder::default();
     let cluster = nodes(1).fake(ProvidersServer::new(providers.clone())).start(crate::app).await;
+    // The ticket must count toward the digest even if its event overtakes the call that creates the team.
+    cluster.pause("Teams/Start").await;
     let mut ada = Browser::sign_up(&cluster, "ada", "valid").await;
     let bob = Browser::sign_up(&cluster, "bob", "declined").await;
     let eve = Browser::sign_up(&cluster, "eve", "stolen").await;
     let again = [("team", "Copy"), ("name", "Ada"), ("email", "ADA@example.org"), ("password", "long enough")];
     assert_eq!(Browser::new(&cluster).post("/signup", &again).await.status(), StatusCode::CONFLICT);
     ada.open("Printer on fire").await;
+    cluster.wait_idle().await;
+    cluster.resume("Teams/Start").await;
     cluster.wait_idle().await;
     assert_eq!(providers.take(), ["charge declined", "charge stolen", "charge valid"]);
     assert!(ada.page("/team").await.contains("in review"));
