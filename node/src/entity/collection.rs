@@ -13,7 +13,7 @@ use super::{
     page::RowDecoder,
     plan::{MAX_LIMIT, QueryPlan},
     query::Query,
-    row_fields::UnknownRowFields,
+    row_fields::ReadRows,
     value::{Entity, EntityState},
     versions::Versions,
 };
@@ -115,14 +115,15 @@ impl<T: 'static, P: IndexValue, V: CollectionValue> Collection<T, P, V> {
         let name = self.name;
         let mut value =
             self.encode(value).map_err(|error| QueryError::UnserializableRow { name, problem: error.to_string() })?;
-        entity.collection_model::<P>(name)?;
+        let model = entity.collection_model::<P>(name)?;
         // The rest of the import would end up behind this row, where followers don't look.
         if entity.has_stored_rows() && !entity.stored_metadata().unfinished_import.is_empty() {
             return Err(QueryError::ImportUnfinished { name }.into());
         }
         let position = ordered::encode(position);
-        if let Some(fields) = entity.unknown_row_fields()
-            && let Err(error) = fields.restore(name, &position, &mut value)
+        if let Some(read_rows) = entity.read_rows()
+            && let Some(collection) = model.and_then(|model| model.collections.iter().find(|it| it.name == name))
+            && let Err(error) = read_rows.restore(collection, &position, &mut value)
         {
             return Err(QueryError::UnserializableRow { name, problem: error.to_string() }.into());
         }
@@ -196,10 +197,10 @@ impl<T: 'static, P: IndexValue, V: CollectionValue> Collection<T, P, V> {
             plan
         });
         let mut decoder = self.decoder();
-        if let Some(fields) = entity.unknown_row_fields()
+        if let Some(read_rows) = entity.read_rows()
             && let Ok(QueryPlan { model: Some(model), .. }) = &plan
         {
-            decoder = with_recording(decoder, fields.clone(), Arc::clone(model), self.name);
+            decoder = with_recording(decoder, read_rows.clone(), Arc::clone(model), self.name);
         }
         Query::new(plan, decoder)
     }
@@ -214,17 +215,17 @@ impl<T: 'static, P: IndexValue, V: CollectionValue> Collection<T, P, V> {
     }
 }
 
-/// Wraps a decoder so that it sets aside the unknown fields of each row.
+/// Wraps a decoder so that it records each row in `read_rows`.
 fn with_recording<I: 'static>(
     decoder: RowDecoder<I>,
-    fields: UnknownRowFields,
+    read_rows: ReadRows,
     model: Arc<EntityModel>,
     name: &'static str,
 ) -> RowDecoder<I> {
     Arc::new(move |row: &RangeRow, value: &RowValue| {
         let item = decoder(row, value)?;
         if let Some(collection) = model.collections.iter().find(|it| it.name == name) {
-            fields.record(collection, &row.entry, value);
+            read_rows.record(collection, &row.entry, value);
         }
         Ok(item)
     })

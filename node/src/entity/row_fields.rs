@@ -1,53 +1,154 @@
 //! Preserves the unknown fields of a collection row that a transaction reads and then writes back (INV-18).
 //!
-//! Writing a row doesn't load it, so the fields are set aside when the method reads it. A row that is written without
-//! having been read is replaced as a whole.
+//! Writing a row doesn't load it, so the transaction keeps the stored value of each row that the method reads. A row
+//! that is written without having been read is replaced as a whole.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
 use parking_lot::Mutex;
 
-use crate::{
-    BoxError,
-    module::data::CollectionDefinition,
-    state::{format::StateFormat, unknown_fields::UnknownFields},
-    store::batch::RowValue,
-};
+use crate::{BoxError, module::data::CollectionDefinition, state::format::StateFormat, store::batch::RowValue};
 
-/// The name of a collection and the position of a row.
-type RowAddress = (&'static str, Vec<u8>);
-/// The unknown fields of a row, or the reason why it cannot be written back without losing one.
-type FoundFields = Result<Box<UnknownFields>, String>;
+/// Limit on the size of the rows that one transaction keeps.
+const MAX_KEPT_BYTES: usize = 16 << 20;
+/// Approximate memory used by a map entry, in addition to the row's position and value.
+const ENTRY_OVERHEAD: usize = 128;
 
-/// The unknown fields of the rows that one transaction has read. Clones share their contents.
+/// The rows that one transaction has read. Clones share their contents.
 #[derive(Debug, Clone, Default)]
-pub(super) struct UnknownRowFields(Arc<Mutex<BTreeMap<RowAddress, FoundFields>>>);
+pub(super) struct ReadRows(Arc<Mutex<KeptRows>>);
 
-impl UnknownRowFields {
-    /// Sets aside the unknown fields of a row that has been read, if it has any.
+#[derive(Debug, Default)]
+struct KeptRows {
+    /// Latest values by collection name and position.
+    values: BTreeMap<(&'static str, Vec<u8>), RowValue>,
+    /// Total size of the values that have been added.
+    bytes: usize,
+    /// For each collection, a range that includes all rows with unknown fields that were read after the limit was
+    /// reached. A write in this range fails, because it could lose a field.
+    overflow: BTreeMap<&'static str, RangeInclusive<Vec<u8>>>,
+}
+
+impl ReadRows {
+    /// Keeps the stored value of a row that has been read.
     pub(super) fn record(&self, collection: &CollectionDefinition, position: &[u8], value: &RowValue) {
-        let found = (collection.unknown_fields)(value).map_err(|error| error.to_string());
-        if let Some(found) = found.transpose() {
-            self.0.lock().insert((collection.name, position.to_vec()), found);
+        let mut kept = self.0.lock();
+        let address = (collection.name, position.to_vec());
+        // Only this transaction can have changed the row, and `restore` has recorded those changes.
+        if kept.values.contains_key(&address) {
+            return;
+        }
+        let bytes = kept.bytes + ENTRY_OVERHEAD + position.len() + value.json.len();
+        if bytes <= MAX_KEPT_BYTES {
+            kept.bytes = bytes;
+            kept.values.insert(address, value.clone());
+        } else if !matches!((collection.unknown_fields)(value), Ok(None)) {
+            let mut first = position;
+            let mut last = position;
+            if let Some(range) = kept.overflow.get(collection.name) {
+                first = first.min(range.start());
+                last = last.max(range.end());
+            }
+            let range = first.to_vec()..=last.to_vec();
+            kept.overflow.insert(collection.name, range);
         }
     }
 
-    /// Adds a row's unknown fields to its new value.
-    pub(super) fn restore(&self, name: &'static str, position: &[u8], value: &mut RowValue) -> Result<(), BoxError> {
-        match self.0.lock().get(&(name, position.to_vec())) {
-            Some(Ok(fields)) => value.json = fields.merge(StateFormat::Json, &value.json)?.into(),
-            Some(Err(problem)) => return Err(problem.as_str().into()),
-            None => {}
+    /// Adds the unknown fields of the row that was read at `position`, if any, to its new value.
+    pub(super) fn restore(
+        &self,
+        collection: &CollectionDefinition,
+        position: &[u8],
+        value: &mut RowValue,
+    ) -> Result<(), BoxError> {
+        let mut kept = self.0.lock();
+        let address = (collection.name, position.to_vec());
+        if let Some(previous) = kept.values.get_mut(&address) {
+            if let Some(fields) = (collection.unknown_fields)(previous)? {
+                value.json = fields.merge(StateFormat::Json, &value.json)?.into();
+            }
+            // If this write has removed a nested value, a later one must not bring its unknown fields back.
+            *previous = value.clone();
+        } else if kept.overflow.get(collection.name).is_some_and(|range| range.contains(&address.1)) {
+            let limit = MAX_KEPT_BYTES >> 20;
+            return Err(format!(
+                "it may have fields from a newer version, which are only preserved for the first {limit} MiB of rows \
+                 that a method reads; split the work across several calls"
+            )
+            .into());
         }
         Ok(())
     }
 
     /// Forgets a row that has been removed, so that a new one at its position doesn't inherit its fields.
     pub(super) fn forget(&self, name: &'static str, position: &[u8]) {
-        self.0.lock().remove(&(name, position.to_vec()));
+        self.0.lock().values.remove(&(name, position.to_vec()));
     }
 
     pub(super) fn forget_all(&self) {
-        self.0.lock().clear();
+        *self.0.lock() = KeptRows::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Collection, Module};
+
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Seat {
+        price: u32,
+        #[serde(default)]
+        note: String,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        guest: Option<Guest>,
+    }
+
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Guest {
+        name: String,
+    }
+
+    const SEATS: Collection<(), u64, Seat> = Collection::new("seats");
+
+    fn row(json: String) -> RowValue {
+        RowValue { version: 1, json: json.into() }
+    }
+
+    fn seats() -> CollectionDefinition {
+        Module::worker("hall", async || Ok::<_, BoxError>(())).collection(SEATS).data.collections.remove(0)
+    }
+
+    #[test]
+    fn nested_value_that_is_removed_and_added_again_has_no_unknown_fields() {
+        let seats = &seats();
+        let rows = ReadRows::default();
+        rows.record(seats, &[1], &row(r#"{"price":1,"note":"","guest":{"name":"Ada","diet":"vegan"}}"#.to_owned()));
+        for json in [r#"{"price":1,"note":""}"#, r#"{"price":1,"note":"","guest":{"name":"Bob"}}"#] {
+            let mut value = row(json.to_owned());
+            rows.restore(seats, &[1], &mut value).unwrap();
+            assert_eq!(value.json, json);
+        }
+    }
+
+    #[test]
+    fn write_fails_only_if_it_could_lose_a_field_that_was_read_after_the_limit() {
+        let seats = &seats();
+        let large = "x".repeat(MAX_KEPT_BYTES / 2);
+        let rows = ReadRows::default();
+        rows.record(seats, &[1], &row(format!(r#"{{"price":1,"note":"{large}","wish":"aisle"}}"#)));
+        rows.record(seats, &[5], &row(format!(r#"{{"price":1,"note":"{large}","wish":"front"}}"#)));
+        rows.record(seats, &[3], &row(format!(r#"{{"price":1,"note":"{large}","wish":"back"}}"#)));
+        rows.record(seats, &[7], &row(format!(r#"{{"price":1,"note":"{large}"}}"#)));
+        assert!(rows.0.lock().bytes <= MAX_KEPT_BYTES);
+
+        let put = |position: u8| {
+            let mut value = row(r#"{"price":2,"note":""}"#.to_owned());
+            rows.restore(seats, &[position], &mut value).map(|()| value.json)
+        };
+        assert_eq!(put(1).unwrap(), r#"{"price":2,"note":"","wish":"aisle"}"#);
+        assert!(put(3).unwrap_err().to_string().contains("first 16 MiB"));
+        assert!(put(5).is_err());
+        assert_eq!(put(7).unwrap(), r#"{"price":2,"note":""}"#);
     }
 }

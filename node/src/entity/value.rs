@@ -19,7 +19,7 @@ use super::{
     metadata::{EntityMetadata, PendingRows},
     model::EntityModel,
     ordered::{IndexValue, MAX_VALUE_LEN},
-    row_fields::UnknownRowFields,
+    row_fields::ReadRows,
 };
 use crate::{
     context::chain,
@@ -140,7 +140,7 @@ pub(super) struct EntityExtras {
     /// The location of the entity's collections, or `None` if its module doesn't declare any.
     row_source: Option<RowSource>,
     /// This is only set during a transaction on an entity that has stored rows.
-    unknown_row_fields: Option<UnknownRowFields>,
+    read_rows: Option<ReadRows>,
 }
 
 #[derive(Debug, Clone)]
@@ -210,8 +210,8 @@ impl<T: Default> Entity<T> {
             extras.reminders.clear();
             extras.unknown = None;
             extras.rows = None;
-            if let Some(fields) = &extras.unknown_row_fields {
-                fields.forget_all();
+            if let Some(read_rows) = &extras.read_rows {
+                read_rows.forget_all();
             }
         }
         self.discard_stored_rows();
@@ -485,12 +485,12 @@ impl<T: ?Sized> Entity<T> {
         if let Some(extras) = &mut self.extras
             && self.metadata.as_ref().is_some_and(|metadata| metadata.collections_id.is_some())
         {
-            extras.unknown_row_fields = Some(UnknownRowFields::default());
+            extras.read_rows = Some(ReadRows::default());
         }
     }
 
-    pub(super) fn unknown_row_fields(&self) -> Option<&UnknownRowFields> {
-        self.extras.as_ref()?.unknown_row_fields.as_ref()
+    pub(super) fn read_rows(&self) -> Option<&ReadRows> {
+        self.extras.as_ref()?.read_rows.as_ref()
     }
 
     fn rows(&self) -> Option<&PendingRows> {
@@ -542,8 +542,8 @@ impl<T: ?Sized> Entity<T> {
             if rows.last_positions.get(name).is_none_or(|last| *last < position) {
                 rows.last_positions.insert(name, position.clone());
             }
-        } else if let Some(fields) = &extras.unknown_row_fields {
-            fields.forget(name, &position);
+        } else if let Some(read_rows) = &extras.read_rows {
+            read_rows.forget(name, &position);
         }
         rows.writes.insert((name, position), value);
         self.is_changed = true;
@@ -584,7 +584,7 @@ impl ErasedEntity {
         self.is_changed = false;
         let Some(extras) = &mut self.extras else { return };
         extras.idempotency_key = None;
-        extras.unknown_row_fields = None;
+        extras.read_rows = None;
         for reminder in &mut extras.reminders {
             reminder.resolve_delay(&now);
         }

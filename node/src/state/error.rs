@@ -21,7 +21,7 @@ pub(crate) enum StateError {
     /// The stored state contains an unknown field that would be lost on the next write.
     #[error(
         "stored state has an unknown field `{field}` that this version cannot preserve; run the version that wrote \
-         it, or remove the field in an upgrade (`Module::versions`)"
+         it, or remove the field in an upgrade (`Module::versions`, or `Collection::versions` for a row)"
     )]
     DroppedField { field: String },
     /// Two versions of the program serialize different fields inside an opaque value.
