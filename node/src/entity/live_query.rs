@@ -126,9 +126,14 @@ async fn refresh<I>(
         let joined = *joins.borrow_and_update();
         listener.clear();
         let result = match plan.fetch().await {
-            Err(QueryError::Store { .. } | QueryError::CleanupPending { .. }) => {
+            Err(QueryError::Store { .. }) => {
                 failures += 1;
                 sleep(STORE_BACKOFF.jittered(failures)).await;
+                continue;
+            }
+            // The cleanup sends no notice, so poll until it has removed enough entries.
+            Err(QueryError::CleanupPending { .. }) => {
+                sleep_until(started_at + FULL_SCAN_INTERVAL).await;
                 continue;
             }
             Err(error) => Err(error),

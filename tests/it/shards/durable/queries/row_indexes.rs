@@ -251,8 +251,12 @@ async fn query_gives_up_on_too_many_entries_of_deleted_entities(engine: Engine) 
     engine.sql(&insert).await;
     refused(queries.index(TEXT).await, Code::Unavailable, "too many entries of deleted entities");
     assert_eq!(queries.index(TEXT).prefix("kept").await.unwrap().items.len(), 1, "other ranges should be readable");
+    let mut pages = queries.index(TEXT).watch();
+    let first = tokio::time::timeout(Duration::from_secs(3), pages.next()).await;
+    assert!(first.is_err(), "a watcher should wait for the cleanup instead of failing");
 
     engine.sql(&format!("DELETE FROM {ENTRIES} AND hash < -5000")).await;
+    assert_eq!(within("the first page", pages.next()).await.unwrap().unwrap().items.len(), 1);
     assert_eq!(assert_rows_indexed(&queries, TEXT).await, 1);
 }
 
