@@ -212,10 +212,10 @@ impl StoreEngine for PostgresEngine {
     ) -> Result<(), StoreError> {
         let script = format!("{statements}; {}", check(&after));
         let execute = async |client: &Client| client.batch_execute(&script).await;
-        if kind == StatementKind::Background {
-            self.pool.run(execute).await
-        } else {
-            self.activations.run(execute).await
+        match kind {
+            StatementKind::Background => self.pool.run(execute).await,
+            StatementKind::Activation => self.activations.run(execute).await,
+            StatementKind::ClusterRecord => self.primary.watch(self.cluster_record.run(execute)).await,
         }
     }
 
