@@ -5,6 +5,7 @@ use std::{
     convert::Infallible,
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use futures_util::future::BoxFuture;
@@ -27,6 +28,9 @@ use crate::{
     observe::stats::{CallSource, Locality},
     util::Opaque,
 };
+
+/// How long a call from an outbox waits for its module. Most moves complete within this time.
+const OUTBOX_MAX_WAIT: Duration = Duration::from_millis(200);
 
 /// An in-process transport for tonic clients.
 ///
@@ -55,6 +59,8 @@ pub struct Channel {
     /// Whether the channel delivers calls from an outbox. These calls skip the dependency check, because they were
     /// checked when they were saved and the current version may declare different dependencies.
     is_outbox: bool,
+    /// How long a call waits if its module is unavailable. If `None`, only the module's queue timeout applies.
+    max_wait: Option<Duration>,
 }
 
 /// A module's name and its declared dependencies.
@@ -66,7 +72,7 @@ pub(crate) struct DeclaredCalls {
 
 impl Channel {
     pub(crate) fn new(table: Arc<ServiceTable>) -> Self {
-        Self { table: table.into(), from: None, is_outbox: false }
+        Self { table: table.into(), from: None, is_outbox: false, max_wait: None }
     }
 
     /// Creates a channel that makes calls on behalf of a module.
@@ -79,13 +85,18 @@ impl Channel {
     /// Outbox calls fail fast if the module is unavailable, because they can wait in the store instead. They do not
     /// require a declared dependency, but the authorization policy still applies.
     pub(crate) fn for_outbox(self) -> Self {
-        Self { is_outbox: true, ..self }
+        Self { is_outbox: true, max_wait: Some(OUTBOX_MAX_WAIT), ..self }
+    }
+
+    /// Returns a channel whose calls wait at most `limit` for an unavailable module.
+    pub(crate) fn limit_wait(&self, limit: Duration) -> Self {
+        Self { max_wait: Some(self.max_wait.map_or(limit, |wait| wait.min(limit))), ..self.clone() }
     }
 
     /// Returns a channel that delivers stored calls as if they came from `module`.
     pub(crate) fn on_behalf_of(&self, module: ModuleName) -> Self {
         let from = Arc::new(DeclaredCalls { module, calls: BTreeSet::new() });
-        Self { table: self.table.clone(), from: Some(from), is_outbox: false }.for_outbox()
+        Self { from: Some(from), ..self.clone() }.for_outbox()
     }
 
     /// Checks that `path` belongs to a known service and that the channel's owner is allowed to call it.
@@ -116,14 +127,14 @@ impl Channel {
     ) -> BoxFuture<'static, Result<Response, Infallible>> {
         let path = request.uri().path();
         let source = self.from.as_ref().map_or(CallSource::Program, |from| CallSource::Module(from.module.clone()));
-        let fails_fast = self.is_outbox;
+        let max_wait = self.max_wait;
         match self.permitted_slot(path, &source) {
             Ok(slot) => Box::pin(async move {
                 if let Err(error) = chain::wait_until_durable().await {
                     return Ok(Status::from(error).into_http());
                 }
                 let mut call =
-                    IncomingCall { source: Some(source), upload, fails_fast, ..IncomingCall::new(slot, request) };
+                    IncomingCall { source: Some(source), upload, max_wait, ..IncomingCall::new(slot, request) };
                 call.arrival.requester = requester;
                 Ok(incoming::serve_local(call).await)
             }),

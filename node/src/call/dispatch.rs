@@ -56,8 +56,8 @@ pub(crate) struct Dispatch<'a> {
     pub(crate) started_at: Instant,
     /// Shards that the call is addressed to, if the module is sharded.
     pub(crate) address: Option<ShardAddress>,
-    /// Whether to give up after [`FAIL_FAST_TIMEOUT`] if the module is unavailable.
-    pub(crate) fails_fast: bool,
+    /// How long to wait if the module is unavailable. The module's own queue timeout applies as well.
+    pub(crate) max_wait: Option<Duration>,
 }
 
 /// Delay before trying a module's hosts again. An unreachable host may be about to be replaced.
@@ -65,9 +65,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(25);
 
 /// How long a forwarded call waits for this node's view of the placement to catch up with the sender's.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How long a fail-fast call waits for its module. Most moves complete within this time.
-const FAIL_FAST_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The state of a call while it is looking for a host.
 struct HostSearch<'a> {
@@ -129,8 +126,7 @@ impl<'a> Dispatch<'a> {
 
     /// Attempts the call repeatedly until it gets a response or times out waiting for the module.
     async fn find(&self, mut search: HostSearch<'a>) -> Result<AttemptResponse, Status> {
-        let max_wait =
-            if self.arrival.hops > 0 { Some(CATCH_UP_TIMEOUT) } else { self.fails_fast.then_some(FAIL_FAST_TIMEOUT) };
+        let max_wait = if self.arrival.hops > 0 { Some(CATCH_UP_TIMEOUT) } else { self.max_wait };
         let give_up_at = max_wait.map(|max_wait| Instant::now() + max_wait);
         loop {
             // Subscribe before reading the target, so that a concurrent change is not missed.

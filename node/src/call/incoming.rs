@@ -10,6 +10,7 @@ use std::{
     mem,
     pin::{Pin, pin},
     sync::Arc,
+    time::Duration,
 };
 
 use arc_swap::Guard;
@@ -78,7 +79,8 @@ pub(crate) struct IncomingCall {
     pub(crate) in_flight: Option<InFlight>,
     pub(crate) task: CallTask,
     pub(crate) first_attempt: Option<Box<FirstAttempt>>,
-    pub(crate) fails_fast: bool,
+    /// How long to wait for an unavailable module, if that is less than its queue timeout.
+    pub(crate) max_wait: Option<Duration>,
 }
 
 /// A call that a handle started on the fast path and that must be completed on the general path.
@@ -126,7 +128,7 @@ impl IncomingCall {
             in_flight: None,
             task: CallTask::Own,
             first_attempt: None,
-            fails_fast: false,
+            max_wait: None,
         }
     }
 
@@ -219,7 +221,7 @@ impl IncomingCall {
                     location: recorder.location(),
                     started_at: recorder.started_at(),
                     address,
-                    fails_fast: self.fails_fast,
+                    max_wait: self.max_wait,
                 };
                 deadline::within(deadline, pin!(call.respond(request, first.map(Box::new)))).await
             }

@@ -6,6 +6,10 @@ use outpost_proto::shard::Key;
 
 /// Name of the built-in module that stores enqueued calls and enforces limits.
 pub(crate) const QUEUES_MODULE: &str = "outpost-queues";
+/// Default allowance for the varying amounts of time that calls take to reach their method.
+///
+/// Without this margin, a few slow calls and the ones that follow them would together exceed the limit.
+const DEFAULT_MARGIN: Duration = Duration::from_millis(100);
 
 /// A limit on how often a method is called, for use with [`Queue::rate`](crate::Queue::rate).
 ///
@@ -14,7 +18,8 @@ pub(crate) const QUEUES_MODULE: &str = "outpost-queues";
 /// [margin](Rate::margin), which costs some throughput: a limit of 100 calls per second sustains 87.
 ///
 /// The state of a rate limit is kept in memory. When the `outpost-queues` module starts or moves, it assumes that the
-/// limit has just been reached. For rates below one call per second, it lets the next call start after a second.
+/// limit has just been reached. For rates below one call per second, it lets the next call start after a second, which can
+/// exceed the limit once.
 ///
 /// # Examples
 ///
@@ -30,7 +35,7 @@ pub struct Rate {
     pub(crate) calls: u32,
     pub(crate) period: Duration,
     pub(crate) burst: Option<u32>,
-    pub(crate) margin: Option<Duration>,
+    margin: Option<Duration>,
 }
 
 impl Rate {
@@ -70,6 +75,10 @@ impl Rate {
         Self { margin: Some(margin), ..self }
     }
 
+    pub(crate) fn margin_or_default(self) -> Duration {
+        self.margin.unwrap_or(DEFAULT_MARGIN.min(self.period / 10))
+    }
+
     fn is_valid(self) -> bool {
         self.calls > 0 && !self.period.is_zero() && self.burst != Some(0)
     }
@@ -106,6 +115,11 @@ impl QueueOptions {
     /// Returns `true` if each attempt needs a permit from the built-in module.
     pub(crate) fn has_limits(&self) -> bool {
         self.limits != CallLimits::default() || self.key_limits != CallLimits::default()
+    }
+
+    /// Returns the smallest margin of the method's rates, or `None` if it has no rate.
+    pub(crate) fn rate_margin(&self) -> Option<Duration> {
+        self.limits.rate.into_iter().chain(self.key_limits.rate).map(Rate::margin_or_default).min()
     }
 
     /// Returns the method that the limits belong to.

@@ -49,6 +49,13 @@ async fn call_still_waits_for_a_move_after_long_queueing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn call_gives_up_after_its_own_limit() {
+    let limit = Duration::from_millis(50);
+    let limited = IncomingCall { max_wait: Some(limit), ..call(&no_host()) };
+    assert_eq!(time_to_fail(limited, Duration::ZERO).await, limit);
+}
+
+#[tokio::test(start_paused = true)]
 async fn target_change_does_not_extend_forwarded_call_wait() {
     let slot = no_host();
     let mut forwarded = call(&slot);

@@ -8,10 +8,6 @@ use crate::module::Rate;
 
 /// Maximum delay of the first call after a start.
 const MAX_FIRST_DELAY: Duration = Duration::from_secs(1);
-/// Default allowance for the varying amounts of time that calls take to reach their method.
-///
-/// Without this margin, a few slow calls and the ones that follow them would together exceed the limit.
-const DEFAULT_MARGIN: Duration = Duration::from_millis(100);
 /// How late a timer can be without lowering a rate that has no burst.
 const TIMER_TOLERANCE: Duration = Duration::from_millis(50);
 
@@ -28,7 +24,7 @@ pub(super) struct Pacer {
 impl Pacer {
     /// Creates a pacer that assumes that a previous owner used up the burst at the time `started`.
     pub(super) fn new(rate: Rate, started: Duration) -> Self {
-        let margin = rate.margin.unwrap_or(DEFAULT_MARGIN.min(rate.period / 10));
+        let margin = rate.margin_or_default();
         // There has to be some tolerance in both cases, or late timers would lower the rate.
         let interval;
         let tolerance;

@@ -358,7 +358,7 @@ impl CallRouter {
             in_flight: Some(in_flight),
             task,
             first_attempt: None,
-            fails_fast: false,
+            max_wait: None,
         }
         .respond();
         canceller.run_until_cancelled(Box::pin(served)).map(|response| match response {

@@ -323,6 +323,11 @@ impl Deliverable for EntryDelivery<'_> {
         {
             channel = Cow::Owned(dispatcher.channel.on_behalf_of(sender));
         }
+        // Attempts that wait for their receiver all start at once when it returns. Give up while the rate's margin still
+        // covers the delay, so that the next attempt needs a new permit.
+        if let Some(margin) = self.queue.as_ref().and_then(|queue| queue.rate_margin()) {
+            channel = Cow::Owned(channel.limit_wait(margin / 2));
+        }
 
         let _running = RunningAttempt::start(&dispatcher, &entry.id);
         self.is_in_doubt = true;
