@@ -111,7 +111,12 @@ impl<T: 'static, P: IndexValue, V: CollectionValue> Collection<T, P, V> {
     /// - `FAILED_PRECONDITION` if an operator is importing the entity, or the import was interrupted.
     /// - `INTERNAL` if the module doesn't declare the collection, if the value would not survive a serialization
     ///   round trip, or if the row has an unknown field that cannot be preserved.
-    pub fn put(self, entity: &mut Entity<T>, position: &P, value: &V) -> Result<(), Status> {
+    pub fn put(
+        self,
+        entity: &mut Entity<T>,
+        position: &(impl ToOwned<Owned = P> + ?Sized),
+        value: &V,
+    ) -> Result<(), Status> {
         let name = self.name;
         let mut value =
             self.encode(value).map_err(|error| QueryError::UnserializableRow { name, problem: error.to_string() })?;
@@ -120,7 +125,7 @@ impl<T: 'static, P: IndexValue, V: CollectionValue> Collection<T, P, V> {
         if entity.has_stored_rows() && !entity.stored_metadata().unfinished_import.is_empty() {
             return Err(QueryError::ImportUnfinished { name }.into());
         }
-        let position = ordered::encode(position);
+        let position = ordered::encode(&position.to_owned());
         if let Some(read_rows) = entity.read_rows()
             && let Some(collection) = model.and_then(|model| model.collections.iter().find(|it| it.name == name))
             && let Err(error) = read_rows.restore(collection, &position, &mut value)
@@ -135,9 +140,9 @@ impl<T: 'static, P: IndexValue, V: CollectionValue> Collection<T, P, V> {
     /// # Errors
     ///
     /// Fails under the same conditions as [`Collection::put`].
-    pub fn remove(self, entity: &mut Entity<T>, position: &P) -> Result<(), Status> {
+    pub fn remove(self, entity: &mut Entity<T>, position: &(impl ToOwned<Owned = P> + ?Sized)) -> Result<(), Status> {
         entity.collection_model::<P>(self.name)?;
-        Ok(entity.write_row(self.name, ordered::encode(position), None)?)
+        Ok(entity.write_row(self.name, ordered::encode(&position.to_owned()), None)?)
     }
 
     /// Removes all rows whose position, or its first component, is in `range`. Returns the number of removed rows.
@@ -182,8 +187,12 @@ impl<T: 'static, P: IndexValue, V: CollectionValue> Collection<T, P, V> {
     /// # Cancel safety
     ///
     /// This method is cancel safe.
-    pub async fn get(self, entity: &Entity<T>, position: &P) -> Result<Option<V>, Status> {
-        Ok(self.query(entity).only(position).await?.map(|(_, value)| value))
+    pub async fn get(
+        self,
+        entity: &Entity<T>,
+        position: &(impl ToOwned<Owned = P> + ?Sized),
+    ) -> Result<Option<V>, Status> {
+        Ok(self.query(entity).only(&position.to_owned()).await?.map(|(_, value)| value))
     }
 
     /// Starts a query over the entity's rows, which yields `(position, value)` pairs.
@@ -333,5 +342,15 @@ mod tests {
 
         entity.delete();
         assert_eq!(LINES.get(&entity, &1).await.unwrap(), None);
+    }
+
+    #[tokio::test]
+    async fn string_positions_can_be_borrowed() {
+        const SCORES: Collection<(), String, u32> = Collection::new("scores");
+        let mut entity = Entity::detached("game", ());
+        SCORES.put(&mut entity, "ada", &3).unwrap();
+        assert_eq!(SCORES.get(&entity, &"ada".to_owned()).await.unwrap(), Some(3));
+        SCORES.remove(&mut entity, "ada").unwrap();
+        assert_eq!(SCORES.get(&entity, "ada").await.unwrap(), None);
     }
 }

@@ -106,7 +106,7 @@ impl<T: EntityState> Queries<T> {
     /// Returns the key and state of the entity that has `value` in a unique index.
     ///
     /// If the index is not unique, this returns the matching entity with the lowest key. For [`Index::items`] and
-    /// [`Index::rows`], it returns the first match.
+    /// [`Index::rows`], it returns the first match. For an index of strings, `value` can be a `&str`.
     ///
     /// # Errors
     ///
@@ -118,9 +118,9 @@ impl<T: EntityState> Queries<T> {
     pub async fn find<V: IndexValue, I: Send + Sync + 'static>(
         &self,
         index: Index<T, V, I>,
-        value: &V,
+        value: &(impl ToOwned<Owned = V> + ?Sized),
     ) -> Result<Option<I>, Status> {
-        self.index(index).only(value).await
+        self.index(index).only(&value.to_owned()).await
     }
 
     /// Returns the committed state of one entity, or `None` if it doesn't exist.

@@ -141,7 +141,7 @@ async fn invalid_queries_and_changes_fail_without_a_trace(engine: Engine) {
     assert_indexed(&queries, &model).await;
 
     cards.set("crowd", &Card { tags: tags(4096, 4), ..Card::default() }).await.unwrap();
-    assert_eq!(queries.find(TAGS, &"4095".to_owned()).await.unwrap().unwrap().0, Key::new("crowd"));
+    assert_eq!(queries.find(TAGS, "4095").await.unwrap().unwrap().0, Key::new("crowd"));
     cards.edit("crowd", &[Op::Delete]).await.unwrap();
     assert_indexed(&queries, &model).await;
 
@@ -171,7 +171,7 @@ async fn item_index_yields_each_matching_item_once(engine: Engine) {
     assert_eq!(range.descending().await.unwrap().items, expected);
     assert_eq!(b.clone().count_up_to(10).await.unwrap(), 4);
     assert_eq!(b.clone().filter(|item| item.ends_with('r')).await.unwrap().items, ["2 bear", "1 boar"]);
-    assert_eq!(queries.find(INITIALS, &"c".to_owned()).await.unwrap().unwrap(), "2 cat");
+    assert_eq!(queries.find(INITIALS, "c").await.unwrap().unwrap(), "2 cat");
 
     // These stand in for another version of the application, which reads the entries of this one.
     let other = Index::items("initials", |card: &outpost::Entity<Card>| vec![("c".to_owned(), card.tags.len())]);

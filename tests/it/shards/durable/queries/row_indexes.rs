@@ -94,7 +94,7 @@ async fn index_follows_random_transactions(engine: Engine) {
     let row = |position, text: &str| (Key::new("ada"), position, text.to_owned());
     let page = queries.index(TEXT).starts_with("o").descending().await.unwrap();
     assert_eq!(page.items, [row(3, "other"), row(2, "only"), row(1, "only")]);
-    assert_eq!(queries.find(TEXT, &"only".to_owned()).await.unwrap(), Some(row(1, "only")));
+    assert_eq!(queries.find(TEXT, "only").await.unwrap(), Some(row(1, "only")));
 
     // The entries of deleted entities are removed in the background.
     let rows = assert_rows_indexed(&queries, TEXT).await;
@@ -189,7 +189,7 @@ async fn index_is_correct_after_every_deployment(engine: Engine) {
     wait_for_count(&engine, UNSWEPT, 0).await;
     let queries = rig.queries("n1").await;
     assert_rows_indexed(&queries, BACKWARDS).await;
-    assert_eq!(queries.find(BACKWARDS, &"enog".to_owned()).await.unwrap().unwrap().2, "gone");
+    assert_eq!(queries.find(BACKWARDS, "enog").await.unwrap().unwrap().2, "gone");
     refused(queries.index(BACKWARDS).after(&token).await, Code::FailedPrecondition, "page token has expired");
 
     let cards = redeploy(&mut cluster, &rig, "1.0.0", unindexed).await;

@@ -13,7 +13,7 @@ fn with_email(email: &str) -> Card {
 }
 
 async fn holder(queries: &Queries<Card>, email: &str) -> Option<String> {
-    queries.find(EMAIL, &email.to_owned()).await.unwrap().map(|(key, _)| text(&key))
+    queries.find(EMAIL, email).await.unwrap().map(|(key, _)| text(&key))
 }
 
 async fn callers_on_two_nodes_race_for_values(engine: Engine) {
