@@ -252,7 +252,8 @@ impl<T: ?Sized> Entity<T> {
     ///
     /// # Errors
     ///
-    /// Returns `NOT_FOUND` if the entity has never been changed or has been deleted.
+    /// Returns `NOT_FOUND` if the entity has never been changed or has been deleted. The message leaves out the key,
+    /// because end users can see it and keys often contain a tenant's ID.
     ///
     /// # Examples
     ///
@@ -269,7 +270,7 @@ impl<T: ?Sized> Entity<T> {
     /// assert_eq!(rename(&mut name, "Ada".to_owned()).unwrap_err().code(), tonic::Code::NotFound);
     /// ```
     pub fn must_exist(&self) -> Result<(), Status> {
-        if self.exists { Ok(()) } else { Err(Status::not_found(format!("{:?} does not exist", self.key))) }
+        if self.exists { Ok(()) } else { Err(Status::not_found("not found")) }
     }
 
     /// Waits until the state that the current method started from is durable.
