@@ -80,11 +80,12 @@ pub struct FactoryInputs {
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be used as a parameter of this function",
     label = "this function takes a `{Self}`",
-    note = "a module factory can take generated handles (such as `CartHandle`), `outpost::Config<T>` where `T: Serialize \
-         + Deserialize + Clone`, `outpost::State<T>` where `T: Snapshot`, `outpost::Entities<T>`, \
+    note = "a module factory can take generated handles (such as `CartHandle`), `outpost::Config<T>`, \
+         `outpost::State<T>` where `T: Snapshot`, `outpost::Entities<T>`, \
          `outpost::Durable<T>`, `outpost::DurableMap<T>`, `outpost::Outbox<H>`, `outpost::Topic<M>`, \
          `outpost::JobQueue<H>`, `outpost::Queries<T>`, `outpost::PrefixDeleter`, `outpost::Broadcast<M>`, \
          `outpost::Resource<T>` and `outpost::Context`",
+    note = "the `T` of a `Config<T>` must implement `Clone`, `Serialize` and `Deserialize`",
     note = "a stored `T` must implement `Clone`, `Default`, `Serialize` and `Deserialize`, and `M` must be a protobuf \
          message that implements `prost::Name`",
     note = "a resource factory can take `Config<T>`, `Resource<T>` or `Metrics`, and a command can take `Resource<T>` or \
