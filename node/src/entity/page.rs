@@ -13,7 +13,8 @@ use crate::store::{
 
 /// One page of the results of a [`Query`](crate::Query).
 ///
-/// Unless the query has a [filter](crate::Query::filter), all items are from the same moment in time.
+/// All items are from the same moment in time, unless the page took several reads to fill. That can happen if the query
+/// has a [filter](crate::Query::filter), or if a [row index](crate::Index::rows) still has entries of deleted entities.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct Page<I> {
