@@ -6,10 +6,11 @@ use outpost_proto::shard::Key;
 
 /// Name of the built-in module that stores enqueued calls and enforces limits.
 pub(crate) const QUEUES_MODULE: &str = "outpost-queues";
-/// Default allowance for the varying amounts of time that calls take to reach their method.
+/// Upper bound on the default [margin](Rate::margin) of a rate.
 ///
-/// Without this margin, a few slow calls and the ones that follow them would together exceed the limit.
-const DEFAULT_MARGIN: Duration = Duration::from_millis(100);
+/// An attempt waits for its receiver for half of the margin, and most moves complete within 200 ms. Giving up sooner
+/// would waste a permit, which is expensive at a slow rate.
+const MAX_DEFAULT_MARGIN: Duration = Duration::from_millis(400);
 
 /// A limit on how often a method is called, for use with [`Queue::rate`](crate::Queue::rate).
 ///
@@ -18,8 +19,8 @@ const DEFAULT_MARGIN: Duration = Duration::from_millis(100);
 /// [margin](Rate::margin), which costs some throughput: a limit of 100 calls per second sustains 87.
 ///
 /// The state of a rate limit is kept in memory. When the `outpost-queues` module starts or moves, it assumes that the
-/// limit has just been reached. For rates below one call per second, it lets the next call start after a second, which can
-/// exceed the limit once.
+/// limit has just been reached. For rates below one call per second, it lets the next call start after a second, which
+/// can exceed the limit once.
 ///
 /// # Examples
 ///
@@ -68,7 +69,7 @@ impl Rate {
 
     /// Sets how much later than the others a call can arrive without the limit being exceeded.
     ///
-    /// Defaults to 100 ms, or a tenth of the period if that is shorter. Raise it if a provider still rejects calls,
+    /// Defaults to a tenth of the period, but at most 400 ms. Raise it if a provider still rejects calls,
     /// for example on a busy node or a slow network. A rate with a [burst](Rate::burst) delays part of the burst instead
     /// of lowering its throughput, so its margin is at most half of the time in which the burst would normally be spent.
     pub const fn margin(self, margin: Duration) -> Self {
@@ -76,7 +77,7 @@ impl Rate {
     }
 
     pub(crate) fn margin_or_default(self) -> Duration {
-        self.margin.unwrap_or(DEFAULT_MARGIN.min(self.period / 10))
+        self.margin.unwrap_or(MAX_DEFAULT_MARGIN.min(self.period / 10))
     }
 
     fn is_valid(self) -> bool {

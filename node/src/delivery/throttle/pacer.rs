@@ -105,7 +105,7 @@ mod tests {
             (Rate::per_second(1), 1100),
             (Rate::per_second(4), 1100),
             (Rate::per_second(100), 1100),
-            (Rate::per_minute(5), 60_100),
+            (Rate::per_minute(5), 60_400),
             (Rate::new(2, millis(100)), 110),
             (Rate::per_second(5).margin(millis(400)), 1400),
         ] {
