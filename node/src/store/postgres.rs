@@ -76,6 +76,19 @@ impl PostgresEngine {
         }
     }
 
+    /// Runs `statement` on the connection that is reserved for its kind.
+    async fn run<T>(
+        &self,
+        kind: StatementKind,
+        statement: impl AsyncFnOnce(&Client) -> Result<T, Error>,
+    ) -> Result<T, StoreError> {
+        match kind {
+            StatementKind::Background => self.pool.run(statement).await,
+            StatementKind::Activation => self.activations.run(statement).await,
+            StatementKind::ClusterRecord => self.primary.watch(self.cluster_record.run(statement)).await,
+        }
+    }
+
     /// Runs `statement` in a transaction that first checks the node's last commit.
     ///
     /// The three messages are sent without waiting for a response, so this takes a single round trip.
@@ -211,29 +224,18 @@ impl StoreEngine for PostgresEngine {
         kind: StatementKind,
     ) -> Result<(), StoreError> {
         let script = format!("{statements}; {}", check(&after));
-        let execute = async |client: &Client| client.batch_execute(&script).await;
-        match kind {
-            StatementKind::Background => self.pool.run(execute).await,
-            StatementKind::Activation => self.activations.run(execute).await,
-            StatementKind::ClusterRecord => self.primary.watch(self.cluster_record.run(execute)).await,
-        }
+        self.run(kind, async |client| client.batch_execute(&script).await).await
     }
 
     async fn query(&self, statement: Statement) -> Result<Vec<Columns>, StoreError> {
-        let fetch = async |client: &Client| self.fetch(client, &statement).await;
-        match statement.kind {
-            StatementKind::Background => self.pool.run(fetch).await,
-            StatementKind::Activation => self.activations.run(fetch).await,
-            StatementKind::ClusterRecord => self.primary.watch(self.cluster_record.run(fetch)).await,
-        }
+        self.run(statement.kind, async |client| self.fetch(client, &statement).await).await
     }
 
     async fn update(&self, Statement { sql, values, after, kind }: Statement) -> Result<u64, StoreError> {
         if kind == StatementKind::ClusterRecord {
             // All nodes update the same row. Without an explicit transaction, the statement is sent in one piece, so a
             // node cannot freeze while it holds the row lock.
-            let updated = self.cluster_record.run(async |client| client.execute_typed(sql, &parameters(&values)).await);
-            return self.primary.watch(updated).await;
+            return self.run(kind, async |client| client.execute_typed(sql, &parameters(&values)).await).await;
         }
         let updated = self.pool.run(async |client| {
             self.transaction(client, after.as_deref(), client.execute_typed(sql, &parameters(&values))).await
