@@ -127,7 +127,7 @@ impl<T: 'static, P: IndexValue, V: CollectionValue> Collection<T, P, V> {
         }
         let position = ordered::encode(&position.to_owned());
         if let Some(read_rows) = entity.read_rows()
-            && let Some(collection) = model.and_then(|model| model.collections.iter().find(|it| it.name == name))
+            && let Some(collection) = model.and_then(|model| model.collection(name))
             && let Err(error) = read_rows.restore(collection, &position, &mut value)
         {
             return Err(QueryError::UnserializableRow { name, problem: error.to_string() }.into());
@@ -233,7 +233,7 @@ fn with_recording<I: 'static>(
 ) -> RowDecoder<I> {
     Arc::new(move |row: &RangeRow, value: &RowValue| {
         let item = decoder(row, value)?;
-        if let Some(collection) = model.collections.iter().find(|it| it.name == name) {
+        if let Some(collection) = model.collection(name) {
             read_rows.record(collection, &row.entry, value);
         }
         Ok(item)

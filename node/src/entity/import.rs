@@ -189,8 +189,7 @@ fn decode_rows(model: Option<&EntityModel>, stored: &StoredEntity) -> Result<Pen
     let mut collector = Entity::<()>::empty(key.clone());
     let mut last_positions = Vec::new();
     for collection in &stored.collections {
-        let found =
-            model.and_then(|model| Some((model, model.collections.iter().find(|it| it.name == collection.name)?)));
+        let found = model.and_then(|model| Some((model, model.collection(&collection.name)?)));
         let Some((model, definition)) = found else {
             return Err(ImportError::UndeclaredCollection(collection.name.clone()));
         };

@@ -127,6 +127,10 @@ impl EntityModel {
         Err(QueryError::Undeclared { kind: "collection", name })
     }
 
+    pub(super) fn collection(&self, name: &str) -> Option<&CollectionDefinition> {
+        self.collections.iter().find(|it| it.name == name)
+    }
+
     /// Returns the indexes over the entities' states, as opposed to their rows.
     pub(super) fn state_indexes(&self) -> impl Iterator<Item = &IndexDefinition> {
         self.indexes.iter().filter(|index| index.collection.is_none())

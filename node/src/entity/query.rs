@@ -184,8 +184,8 @@ impl<I: Send + Sync + 'static, V> Query<I, V> {
     /// All watchers of the same query on a node share one read, which is repeated at most ten times per second. A slow
     /// consumer skips intermediate pages. Only committed changes are visible.
     ///
-    /// The stream is not affected by moves or crashes, and waits for the store to return after an outage. Any other
-    /// error is yielded and ends the stream.
+    /// The stream is not affected by moves or crashes. It waits during a store outage, and while a row index has too
+    /// many entries of deleted entities to be read. Any other error is yielded and ends the stream.
     pub fn watch(self) -> BoxStream<'static, Result<Arc<Page<I>>, Status>> {
         match self.plan {
             Ok(plan) => live_query::watch(plan, self.decoder),

@@ -67,8 +67,7 @@ impl EntityModel {
         position: &[u8],
         value: &RowValue,
     ) -> Result<Box<dyn Any>, EntityError> {
-        let definition = self.collections.iter().find(|it| it.name == collection);
-        let definition = definition.expect("the collection of an index is validated at startup");
+        let definition = self.collection(collection).expect("the collection of an index is validated at startup");
         (definition.decode)(key, position, value).map_err(EntityError::Row)
     }
 

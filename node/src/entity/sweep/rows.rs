@@ -158,7 +158,7 @@ impl RowRange<'_> {
         let prefix = EntryList::position(self.collection, &[]);
         let mut lists = self.read(model, ENTRY_LISTS, &prefix, &mut chunk).await?;
         let mut rows = BTreeMap::new();
-        if let Some(declared) = model.collections.iter().find(|it| it.name == self.collection)
+        if let Some(declared) = model.collection(self.collection)
             && model.is_indexed(declared.name)
         {
             rows = self.read(model, declared.name, &[], &mut chunk).await?;
