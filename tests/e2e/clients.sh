@@ -3,7 +3,7 @@
 set -euo pipefail
 source "$(dirname "$0")/lib.sh"
 
-cargo build --quiet --bin shop
+cargo build-for-tests --bin shop
 start_node shop
 
 for client in shop_client reflection_client; do

@@ -6,7 +6,7 @@
 set -euo pipefail
 source "$(dirname "$0")/lib.sh"
 
-cargo build --quiet --bin node --bin shop
+cargo build-for-tests --bin node --bin shop
 export TEST_APP=library
 start_node node --set 'ingress.allowed_origins=["*"]'
 "$built/node" openapi >"$dir/library.json"

@@ -6,7 +6,7 @@
 set -euo pipefail
 source "$(dirname "$0")/lib.sh"
 
-cargo build --quiet --bin shop --bin outpost
+cargo build-for-tests --bin shop --bin outpost
 processes=()
 finish() {
   status=$?
