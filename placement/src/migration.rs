@@ -501,6 +501,24 @@ impl MigrationCore {
         hosted.collect()
     }
 
+    /// Returns `true` if this node takes part in the handover of a checkpointed module that may have no owner right now.
+    ///
+    /// For the source, this lasts from the release until the log records the move. The target can't tell exactly when
+    /// the release happens, so for it, this lasts from proposing the handover until it opens its gate.
+    pub fn has_checkpoint_handover(&self) -> bool {
+        self.instances.iter().any(|(module, instance)| {
+            let is_handing_over = match instance.phase {
+                InstancePhase::Released { .. } => true,
+                InstancePhase::Ready | InstancePhase::Activating { .. } | InstancePhase::Held { .. } => matches!(
+                    instance.content,
+                    InstanceContent::Copy { copied: true, .. } | InstanceContent::Complete { at: Some(_), .. }
+                ),
+                _ => false,
+            };
+            is_handing_over && self.classes.get(module.module()) == Some(&StateClass::Checkpointed)
+        })
+    }
+
     /// Returns the ID and routing state of each module's instance.
     pub fn instances(&self) -> BTreeMap<ModuleName, (InstanceId, LocalState)> {
         self.instances.iter().map(|(module, instance)| (module.clone(), self.local_state(instance))).collect()

@@ -1,10 +1,10 @@
 //! Tests that a module resumes from its latest checkpoint or reports the loss, and that checkpoint failures are
 //! visible.
 
-use std::{fs, ops::RangeInclusive, path::PathBuf, time::Duration};
+use std::{fs, ops::RangeInclusive, path::PathBuf, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use outpost::{App, BoxError, Module, SerdeState, State, StateClass, StopReport};
+use outpost::{App, BoxError, Context, Module, SerdeState, State, StateClass, StopReport};
 use outpost_proto::admin::v1::{ClusterModule, DrainRequest};
 use outpost_testkit::{until, within};
 use outpost_tests::{
@@ -18,6 +18,7 @@ use outpost_tests::{
     },
 };
 use serde::{Deserialize, Serialize};
+use tokio::{sync::Semaphore, time::sleep};
 use tonic::{Request, Response, Status};
 
 const OFTEN: Duration = Duration::from_millis(20);
@@ -98,6 +99,48 @@ async fn discarded_checkpoint_is_reported_as_state_loss() {
     let lost = shown(&cluster, |it| it.state == "serving").await.state_loss.unwrap().text;
     assert!(lost.starts_with("state on n2 was lost") && lost.contains("from an earlier checkpoint"), "{lost}");
     assert_eq!(call(&cluster, "n1", "").await, "0");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stopping_all_nodes_during_a_handover_loses_nothing() {
+    // The activation that takes the permit lasts until after its node has been asked to stop.
+    let slow_activation = Arc::new(Semaphore::new(0));
+    let permits = Arc::clone(&slow_activation);
+    let reviews = move |state, context: Context| {
+        let permits = Arc::clone(&permits);
+        let module = context.clone();
+        context.on_activate(move |_| {
+            let is_slow = permits.forget_permits(1) == 1;
+            let module = module.clone();
+            async move {
+                if is_slow {
+                    module.draining().await;
+                    sleep(Duration::from_millis(200)).await;
+                }
+                Ok::<_, BoxError>(())
+            }
+        });
+        async { Ok::<_, BoxError>(RelayServer::new(Reviews(state))) }
+    };
+    let app = move || {
+        let module = Module::new("reviews", reviews.clone()).state(StateClass::Checkpointed { every: SELDOM });
+        App::new("shop", "1.0.0").add(module)
+    };
+    let mut cluster = nodes(2).set("cluster.lease_duration", "2s").start(app).await;
+    let target = cluster.node_without("reviews").await;
+    call(&cluster, "n1", "4.5").await;
+
+    slow_activation.add_permits(1);
+    cluster.start_move("reviews", &target).await.unwrap();
+    until("the handover", async || (slow_activation.available_permits() == 0).then_some(()).ok_or_else(String::new))
+        .await;
+    let stopped = join_all(["n1", "n2"].map(|node| cluster.take_node(node).stop())).await;
+    assert_eq!(stopped, [StopReport::default(); 2]);
+
+    cluster.restart("n1").await;
+    cluster.restart("n2").await;
+    assert_eq!(call(&cluster, "n1", "").await, "4.5");
+    assert_eq!(shown(&cluster, |it| it.state == "serving").await.state_loss, None);
 }
 
 #[tokio::test]

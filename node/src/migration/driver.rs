@@ -35,7 +35,7 @@ use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, Semaphore, mpsc, oneshot, watch},
     task::{AbortHandle, JoinError, JoinSet},
-    time::{Instant, MissedTickBehavior, interval, timeout},
+    time::{Instant, Interval, MissedTickBehavior, interval, timeout, timeout_at},
 };
 use tokio_util::task::TaskTracker;
 
@@ -86,6 +86,8 @@ const SETTLED_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const QUEUE: usize = 64;
 /// How long to wait for calls to exit after they have been cancelled.
 const CANCEL_GRACE_PERIOD: Duration = Duration::from_millis(100);
+/// How long a stopping node waits for the handover of a checkpointed module to complete.
+const HANDOVER_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// Maximum number of concurrent inbound shard transfers. Each transfer uses its own connection.
 const MAX_CONCURRENT_TRANSFERS: usize = 64;
@@ -256,6 +258,21 @@ pub(crate) enum DriverCommand {
     Stop { grace: Duration, done: oneshot::Sender<usize> },
 }
 
+/// Decides when the migration state machine is polled.
+struct PollTimer {
+    ticks: Interval,
+    /// Time of the last tick that was not skipped.
+    last: Instant,
+}
+
+impl PollTimer {
+    fn new() -> Self {
+        let mut ticks = interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self { ticks, last: Instant::now() }
+    }
+}
+
 impl ModuleDriver {
     pub(crate) fn new(deps: DriverDeps, modules: BTreeMap<ModuleName, ModuleRuntime>) -> Self {
         let classes = modules.iter().map(|(name, runtime)| (name.clone(), runtime.class)).collect();
@@ -367,9 +384,7 @@ impl ModuleDriver {
 
     /// Runs the driver's event loop until it is told to stop or the command channel closes.
     pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<DriverCommand>) {
-        let mut poll_timer = interval(POLL_INTERVAL);
-        poll_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut polled_at = Instant::now();
+        let mut poll = PollTimer::new();
         loop {
             let event = tokio::select! {
                 biased;
@@ -386,11 +401,40 @@ impl ModuleDriver {
                         continue;
                     }
                     Some(DriverCommand::Stop { grace, done }) => {
+                        let started_at = Instant::now();
+                        self.finish_handovers(&mut poll).await;
                         // The node may no longer be waiting for the result.
-                        let _ = done.send(self.end(grace).await);
+                        let _ = done.send(self.end(grace.saturating_sub(started_at.elapsed())).await);
                         return;
                     }
                 },
+                event = self.next_event(&mut poll) => event,
+            };
+            self.process(event);
+        }
+    }
+
+    /// Keeps processing events while a checkpointed module is changing owners, for at most [`HANDOVER_GRACE_PERIOD`].
+    ///
+    /// This matters if both nodes of a move stop at once. Neither of them could write a final checkpoint in the middle of
+    /// the handover, so the next owner would have to report that changes were lost.
+    async fn finish_handovers(&mut self, poll: &mut PollTimer) {
+        let deadline = Instant::now() + HANDOVER_GRACE_PERIOD;
+        while self.core.has_checkpoint_handover() && Instant::now() < deadline {
+            if let Ok(event) = timeout_at(deadline, self.next_event(poll)).await {
+                self.process(event);
+            }
+        }
+    }
+
+    /// Waits for the next event.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    async fn next_event(&mut self, poll: &mut PollTimer) -> MoveEvent {
+        loop {
+            return tokio::select! {
+                biased;
                 Ok(()) = self.state.changed() => MoveEvent::Reconcile,
                 Some(_) = self.retiring.join_next() => MoveEvent::Reconcile,
                 Some(job) = self.jobs.join_next() => self.done(job),
@@ -409,37 +453,40 @@ impl ModuleDriver {
                     self.routes.invalidate_all();
                     MoveEvent::Reconcile
                 }
-                _ = poll_timer.tick() => {
+                _ = poll.ticks.tick() => {
                     self.count_panics();
-                    if polled_at.elapsed() < SETTLED_POLL_INTERVAL && self.is_settled() {
+                    if poll.last.elapsed() < SETTLED_POLL_INTERVAL && self.is_settled() {
                         continue;
                     }
-                    polled_at = Instant::now();
+                    poll.last = Instant::now();
                     self.measure();
                     MoveEvent::Reconcile
                 }
             };
-            self.handle(event);
-            // The steps below iterate over all shards, so process any other ready events first to amortize the cost.
-            for _ in 0..QUEUE {
-                match self.ready_event() {
-                    Some(MoveEvent::Reconcile) => {}
-                    Some(event) => self.handle(event),
-                    None => break,
-                }
-            }
-            // The biased `select!` can starve `wake` under load, so check for hints here as well.
-            if self.deps.wake.notified().now_or_never().is_some() {
-                self.routes.invalidate_all();
-            }
-            self.invalidate_lost_responses();
-            self.restart_failed();
-            self.send_batch();
-            self.set_slots();
-            // This index is reported with lease renewals, so it must only advance after the gates and slots are
-            // updated.
-            self.deps.enforced_index.store(self.seen_index, Ordering::SeqCst);
         }
+    }
+
+    /// Handles an event and any others that are ready, and then publishes the results.
+    fn process(&mut self, event: MoveEvent) {
+        self.handle(event);
+        // The steps below iterate over all shards, so process any other ready events first to amortize the cost.
+        for _ in 0..QUEUE {
+            match self.ready_event() {
+                Some(MoveEvent::Reconcile) => {}
+                Some(event) => self.handle(event),
+                None => break,
+            }
+        }
+        // The biased `select!` can starve `wake` under load, so check for hints here as well.
+        if self.deps.wake.notified().now_or_never().is_some() {
+            self.routes.invalidate_all();
+        }
+        self.invalidate_lost_responses();
+        self.restart_failed();
+        self.send_batch();
+        self.set_slots();
+        // This index is reported with lease renewals, so it must only advance after the gates and slots are updated.
+        self.deps.enforced_index.store(self.seen_index, Ordering::SeqCst);
     }
 
     /// Returns `true` if no timeout can be pending, so that only an event can give the driver something to do.

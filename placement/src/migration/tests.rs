@@ -226,6 +226,34 @@ fn move_starts_target_before_sealing_source() {
 }
 
 #[test]
+fn checkpoint_handover_covers_the_time_without_an_owner() {
+    for (class, expected) in [(StateClass::Checkpointed, true), (StateClass::Ephemeral, false)] {
+        let mut world = TwoNodeCluster::owned_by_a_of(class);
+        let handovers =
+            |world: &TwoNodeCluster| ["a", "b"].map(|name| world.cores[&node(name)].has_checkpoint_handover());
+        let (source, _) = world.cores[&node("a")].instance_of(&cart()).unwrap();
+        world.change(to_b());
+        let move_id = world.state.assignments[&cart()].movement().unwrap().id;
+        let (_, id) = started(&world.reconcile("b"));
+        world.on("b", MoveEvent::Started { module: cart(), id, hooks: true });
+        assert_eq!(handovers(&world), [false, false]);
+
+        world.on("b", MoveEvent::Copied { module: cart(), id });
+        world.change(AssignmentChange::Handover);
+        world.reconcile("a");
+        assert_eq!(handovers(&world), [false, expected], "a sealed source can still write a final checkpoint");
+        world.on("a", MoveEvent::Installed { module: cart(), id: source, move_id });
+        world.on("b", released(id, move_id));
+        assert_eq!(handovers(&world), [expected, expected]);
+        world.on("b", MoveEvent::Activated { module: cart(), id, loss: None });
+        assert_eq!(handovers(&world), [expected, false]);
+        world.change(AssignmentChange::Moved { bytes: 3, waited_us: 0 });
+        world.reconcile("a");
+        assert_eq!(handovers(&world), [false, false]);
+    }
+}
+
+#[test]
 fn failed_target_start_aborts_the_move() {
     let mut world = TwoNodeCluster::owned_by_a();
     world.change(to_b());
