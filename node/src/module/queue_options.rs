@@ -35,7 +35,7 @@ const MAX_DEFAULT_MARGIN: Duration = Duration::from_millis(400);
 pub struct Rate {
     pub(crate) calls: u32,
     pub(crate) period: Duration,
-    pub(crate) burst: Option<u32>,
+    burst: Option<u32>,
     margin: Option<Duration>,
 }
 
@@ -76,8 +76,18 @@ impl Rate {
         Self { margin: Some(margin), ..self }
     }
 
-    pub(crate) fn margin_or_default(self) -> Duration {
-        self.margin.unwrap_or(MAX_DEFAULT_MARGIN.min(self.period / 10))
+    /// Returns the [margin](Rate::margin) that is in effect.
+    pub(crate) fn effective_margin(self) -> Duration {
+        let margin = self.margin.unwrap_or(MAX_DEFAULT_MARGIN.min(self.period / 10));
+        match self.burst_time() {
+            Some(burst_time) => margin.min(burst_time / 2),
+            None => margin,
+        }
+    }
+
+    /// Returns the time between the first and the last call of a burst if the calls were spaced evenly.
+    pub(crate) fn burst_time(self) -> Option<Duration> {
+        Some((self.period / self.calls).saturating_mul(self.burst? - 1))
     }
 
     fn is_valid(self) -> bool {
@@ -120,7 +130,7 @@ impl QueueOptions {
 
     /// Returns the smallest margin of the method's rates, or `None` if it has no rate.
     pub(crate) fn rate_margin(&self) -> Option<Duration> {
-        self.limits.rate.into_iter().chain(self.key_limits.rate).map(Rate::margin_or_default).min()
+        self.limits.rate.into_iter().chain(self.key_limits.rate).map(Rate::effective_margin).min()
     }
 
     /// Returns the method that the limits belong to.
@@ -207,4 +217,23 @@ pub(super) fn errors(queues: &[Arc<QueueOptions>], services: &[String]) -> Vec<(
         }
     }
     errors
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn burst_caps_the_margin() {
+        for (rate, margin_ms) in [
+            (Rate::per_second(100), 100),
+            (Rate::per_minute(6_000), 400),
+            (Rate::per_minute(6_000).burst(10), 45),
+            (Rate::per_minute(6_000).burst(10).margin(Duration::from_secs(1)), 45),
+            (Rate::per_hour(10).burst(2), 400),
+            (Rate::per_hour(10).burst(1), 0),
+        ] {
+            assert_eq!(rate.effective_margin(), Duration::from_millis(margin_ms), "{rate:?}");
+        }
+    }
 }

@@ -24,14 +24,13 @@ pub(super) struct Pacer {
 impl Pacer {
     /// Creates a pacer that assumes that a previous owner used up the burst at the time `started`.
     pub(super) fn new(rate: Rate, started: Duration) -> Self {
-        let margin = rate.margin_or_default();
+        let margin = rate.effective_margin();
         // There has to be some tolerance in both cases, or late timers would lower the rate.
         let interval;
         let tolerance;
-        if let Some(burst) = rate.burst {
+        if let Some(burst_time) = rate.burst_time() {
             interval = rate.period / rate.calls;
-            let burst_time = interval.saturating_mul(burst - 1);
-            tolerance = burst_time - margin.min(burst_time / 2);
+            tolerance = burst_time - margin;
         } else {
             // A call can start early by the tolerance, and another one can arrive late by the margin.
             tolerance = TIMER_TOLERANCE.min(rate.period / 20);
