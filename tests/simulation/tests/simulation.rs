@@ -3,7 +3,7 @@
 
 use std::{path::Path, process::Output};
 
-/// Seeds to run for every change, which takes a minute or two on two cores. `.ci/slow` also runs fresh seeds.
+/// Seeds that the `simulation` suite runs. The `new-seeds` suite runs fresh ones.
 const FEW: &str = "20";
 /// Number of seeds needed to detect most disabled rules.
 const SEEDS: &str = "60";
