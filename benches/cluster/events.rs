@@ -15,7 +15,6 @@ use outpost_tests::{
         },
     },
     postgres::Postgres,
-    scrape::scrape,
 };
 use tokio::time::{Instant, sleep};
 use wallets::v1::{DepositRequest, TransferRequest, WalletHandle};
@@ -25,7 +24,7 @@ use crate::{
     report::{Cell, Report, hundredths, whole},
     rounds::{median_of, progress, ratio},
     served,
-    store::Engine,
+    store::{Engine, fresh_metrics},
 };
 
 const CALLERS: usize = 256;
@@ -87,7 +86,7 @@ async fn writes(engine: &Engine<'_>, plan: &Plan) -> Vec<Vec<Cell>> {
         };
         drive(callers, plan.time, write).await
     };
-    let commits = async || scrape(cluster.node("n1")).await.sum("outpost_store_batch_size_count", &[]);
+    let commits = async || fresh_metrics(&cluster).await.sum("outpost_store_batch_size_count", &[]);
     let mut rounds = [const { Vec::new() }; 7];
     for round in 0..plan.rounds {
         progress("events", round, plan.rounds);

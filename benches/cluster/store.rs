@@ -10,11 +10,11 @@ use outpost::ConfigSources;
 use outpost_proto::admin::v1::{
     Cluster, ClusterModule, EntitiesRequest, PutEntitiesRequest, StoredEntity, admin_client::AdminClient,
 };
-use outpost_testkit::{nodes, until, view::module};
+use outpost_testkit::{TestCluster, nodes, until, view::module};
 use outpost_tests::{
     measure::{LoadStats, Process, connect, drive, runtime},
     postgres::Postgres,
-    scrape::scrape,
+    scrape::{Scrape, scrape},
 };
 use tokio::time::{Instant, sleep};
 use wallets::v1::{DepositRequest, HoldRequest, WalletHandle, wallet_client::WalletClient};
@@ -79,6 +79,13 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
     });
 }
 
+/// Returns the current metrics of the first node. A node caches them for one second, so this waits for the cache to
+/// expire. Otherwise, a short round would read the same counts before and after.
+pub(crate) async fn fresh_metrics(cluster: &TestCluster) -> Scrape {
+    sleep(Duration::from_secs(1)).await;
+    scrape(cluster.node("n1")).await
+}
+
 async fn deposits(wallets: &WalletHandle, callers: usize, keys: usize, time: Duration) -> LoadStats {
     let wallets = wallets.clone();
     let deposit = move |_| {
@@ -102,7 +109,7 @@ async fn writes(engine: &Engine<'_>, plan: &Plan, report: &mut Report) {
         Engine::Postgres(server) => Baseline::postgres(server).await,
     };
     let batches = async || {
-        let metrics = scrape(cluster.node("n1")).await;
+        let metrics = fresh_metrics(&cluster).await;
         ["sum", "count"].map(|part| metrics.sum(&format!("outpost_store_batch_size_{part}"), &[]))
     };
     let mut rounds = [const { Vec::new() }; 5];
