@@ -1,16 +1,11 @@
 //! Tests that the current version can read the placement log, checkpoints and store written by every release.
 //!
-//! `tests/releases/record.sh` runs these tests with `TEST_RECORD` and saves the resulting archives. Each release
-//! therefore has a snapshot of the output of [`write`], and [`read`] must continue to accept all of them. `store-1`
-//! does not belong to a release. It only contains a store with the first schema, which a new cluster must migrate.
+//! `store-1` does not belong to a release. It only contains a store with the first schema, which a new cluster must
+//! migrate.
 
-use std::{
-    env, fs,
-    path::{Path, PathBuf},
-    process::Command,
-    sync::mpsc,
-    time::Duration,
-};
+pub(crate) mod archives;
+
+use std::{sync::mpsc, time::Duration};
 
 use auctions::{
     mail::{Email, Mailer},
@@ -19,8 +14,7 @@ use auctions::{
 use outpost::{App, StateClass, StopReport};
 use outpost_proto::admin::v1::{AdoptRequest, ChangeDeliveriesRequest, Cluster, HistoryRequest};
 use outpost_tests::{
-    cluster::{TestCluster, module, nodes},
-    postgres::Postgres,
+    cluster::{TestCluster, module},
     store::{
         Whole, store,
         v1::{GetRequest, PutRequest, store_client::StoreClient},
@@ -28,61 +22,25 @@ use outpost_tests::{
 };
 use tonic::Status;
 
+use self::archives::{CENTURY, Data, Engine, check};
 use crate::shards::stores::advised;
 
-/// Reminder delay, long enough that reminders in old archives never become due.
-const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
 const PLACEMENT: &str = "[module.mail]\nkind = \"replicated\"";
-const DUMP: &str = "store.sql";
 
 #[tokio::test]
 async fn data_of_each_release_is_read_with_sqlite() {
-    check(Engine::Sqlite).await;
+    check(Engine::Sqlite, "sqlite", write, read).await;
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn data_of_each_release_is_read_with_postgres() {
-    check(Engine::Postgres).await;
-}
-
-#[derive(Clone, Copy)]
-enum Engine {
-    Sqlite,
-    Postgres,
-}
-
-/// A node's data directory and store.
-struct Data {
-    dir: tempfile::TempDir,
-    /// The PostgreSQL server, or `None` if the store is a SQLite file in `dir`.
-    postgres: Option<Postgres>,
-}
-
-async fn check(engine: Engine) {
-    let name = match engine {
-        Engine::Sqlite => "sqlite.tar.gz",
-        Engine::Postgres => "postgres.tar.gz",
-    };
-    let Some(data) = Data::empty(engine).await else { return };
-    write(&data).await;
-    let scratch = tempfile::tempdir().unwrap();
-    let present = env::var_os("TEST_RECORD").map_or(scratch.path().to_owned(), PathBuf::from).join(name);
-    data.pack(&present);
-
-    let releases = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/releases")).unwrap();
-    let releases = releases.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir());
-    for archive in releases.map(|release| release.join(name)).chain([present]) {
-        eprintln!("reading {}", archive.display());
-        let data = Data::empty(engine).await.unwrap();
-        data.unpack(&archive).await;
-        read(&data).await;
-    }
+    check(Engine::Postgres, "postgres", write, read).await;
 }
 
 /// Writes a placement, a checkpoint, some entities with collections, a reminder and an undelivered event.
 async fn write(data: &Data) {
-    let mut cluster = data.start(Mailer(Box::new(|_| Err(Status::unavailable("the provider is down"))))).await;
+    let mut cluster = start(data, Mailer(Box::new(|_| Err(Status::unavailable("the provider is down"))))).await;
     cluster.apply(PLACEMENT).await;
     StoreClient::new(cluster.client("n1")).put(PutRequest { key: "answer".into(), value: 42 }).await.unwrap();
 
@@ -101,7 +59,7 @@ async fn read(data: &Data) {
     let (mailbox, letters) = mpsc::channel::<Email>();
     let mailer = Mailer(Box::new(move |letter| mailbox.send(letter).map_err(|_| Status::internal("the test is over"))));
     let has_log = data.dir.path().join("placement.redb").exists();
-    let cluster = data.start(mailer).await;
+    let cluster = start(data, mailer).await;
     if has_log {
         read_log_and_checkpoint(&cluster).await;
     } else {
@@ -158,43 +116,6 @@ fn app() -> App {
     auctions::app().add(store::<Whole>("n1").state(checkpointed))
 }
 
-impl Data {
-    /// Returns `None` if the engine is not installed.
-    async fn empty(engine: Engine) -> Option<Self> {
-        let postgres = match engine {
-            Engine::Sqlite => None,
-            Engine::Postgres => Some(Postgres::start().await?),
-        };
-        Some(Self { dir: tempfile::tempdir().unwrap(), postgres })
-    }
-
-    async fn start(&self, mailer: Mailer) -> TestCluster {
-        let setup = nodes(1)
-            .provide(mailer)
-            .set("node.data_dir", &self.dir.path().to_string_lossy())
-            .set("store.url", &self.postgres.as_ref().map(Postgres::url).unwrap_or_default())
-            .set("cluster.lease_duration", "2s")
-            .set("delivery.max_attempts", "1");
-        setup.start(app).await
-    }
-
-    fn pack(&self, archive: &Path) {
-        if let Some(postgres) = &self.postgres {
-            fs::write(self.dir.path().join(DUMP), postgres.dump()).unwrap();
-        }
-        self.tar("-czf", archive);
-    }
-
-    async fn unpack(&self, archive: &Path) {
-        self.tar("-xzf", archive);
-        if let Some(postgres) = &self.postgres {
-            postgres.sql(&fs::read_to_string(self.dir.path().join(DUMP)).unwrap()).await;
-        }
-    }
-
-    fn tar(&self, mode: &str, archive: &Path) {
-        let mut tar = Command::new("tar");
-        tar.current_dir(self.dir.path()).arg("--numeric-owner").arg(mode).arg(archive).arg(".");
-        assert!(tar.status().unwrap().success(), "{tar:?}");
-    }
+async fn start(data: &Data, mailer: Mailer) -> TestCluster {
+    data.setup().provide(mailer).start(app).await
 }

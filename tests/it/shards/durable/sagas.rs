@@ -5,6 +5,7 @@ mod fairness;
 mod fixture;
 mod job_queue;
 mod limits;
+mod past_releases;
 mod releases;
 mod replies;
 mod retries;
