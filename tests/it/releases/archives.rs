@@ -39,6 +39,8 @@ pub(crate) async fn check(engine: Engine, name: &str, write: impl AsyncFn(&Data)
     write(&data).await;
     let scratch = tempfile::tempdir().unwrap();
     let current = env::var_os("TEST_RECORD").map_or(scratch.path().to_owned(), PathBuf::from).join(&name);
+    let is_released = current.exists() && current.with_file_name("commit").exists();
+    assert!(!is_released, "refusing to overwrite {}; unset TEST_RECORD", current.display());
     data.pack(&current);
 
     for archive in recorded(&name).into_iter().chain([current]) {
@@ -49,15 +51,23 @@ pub(crate) async fn check(engine: Engine, name: &str, write: impl AsyncFn(&Data)
     }
 }
 
-/// Returns the archives called `name`. A release that predates a test has no archive for it.
+/// Returns every release's archive called `name`, and panics if one is missing.
 fn recorded(name: &str) -> Vec<PathBuf> {
-    let releases = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/releases")).unwrap();
-    let paths = releases.map(|entry| entry.unwrap().path().join(name));
-    let archives: Vec<PathBuf> = paths.filter(|path| path.exists()).collect();
-    assert!(
-        !archives.is_empty(),
-        "no release has {name}; set TEST_RECORD to a directory in tests/releases to create it"
-    );
+    let mut archives = Vec::new();
+    for entry in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/releases")).unwrap() {
+        let release = entry.unwrap().path();
+        let predates_test = release.ends_with("store-1") && !matches!(name, "sqlite.tar.gz" | "postgres.tar.gz");
+        if !release.is_dir() || predates_test {
+            continue;
+        }
+        let archive = release.join(name);
+        assert!(
+            archive.exists(),
+            "{} is missing; restore it, or record it with that release's code",
+            archive.display()
+        );
+        archives.push(archive);
+    }
     archives
 }
 
