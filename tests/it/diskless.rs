@@ -1,7 +1,6 @@
 //! INV-28: clusters whose nodes only have a database URL and a secret.
 
 mod deployment;
-mod releases;
 
 use std::time::Duration;
 

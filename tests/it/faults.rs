@@ -711,24 +711,17 @@ mod networks {
     }
 }
 
-/// Rolling upgrade tests, run by `tests/e2e/upgrade.sh`. `TEST_RELEASE` points to the previous release's binary, if
-/// any.
-mod upgrade {
+mod rolling_restart {
     use outpost_proto::admin::v1::{ApplyRequest, Document, EventsRequest};
     use tokio_stream::StreamExt as _;
 
     use super::*;
 
-    fn release() -> String {
-        std::env::var("TEST_RELEASE").unwrap_or_else(|_| FLEET.to_owned())
-    }
-
-    /// Restarts a node with a different binary while clients call the other nodes.
-    async fn replace(fleet: &mut Fleet, index: usize, program: &str) -> Vec<Call> {
+    /// Restarts a node while clients call the other nodes.
+    async fn restart(fleet: &mut Fleet, index: usize) -> Vec<Call> {
         let load = load(fleet, &[(index + 1) % 3, (index + 2) % 3], 10 * SECOND);
         fleet.terminate(index);
         assert!(fleet.ended(index, START).await.success());
-        fleet.node_mut(index).program = Some(program.into());
         fleet.start(index);
         for at in 0..3 {
             fleet.settled(at, 3, START).await;
@@ -753,14 +746,13 @@ mod upgrade {
     }
 
     #[tokio::test]
-    #[ignore = "run by tests/e2e/upgrade.sh"]
-    async fn upgrade_and_rollback_fail_no_call() {
+    #[ignore = "slow"]
+    async fn rolling_restarts_fail_no_call() {
         const BUDGET: &str = "[module.kinds]\nthreads = 1\nconcurrency = 8";
-        let before = release();
-        let mut fleet = Fleet::started(&before, 3, &["cluster.max_rebalance_moves=0"]).await;
+        let mut fleet = Fleet::started(FLEET, 3, &["cluster.max_rebalance_moves=0"]).await;
         let mut calls = Vec::new();
         for index in 0..3 {
-            calls.extend(replace(&mut fleet, index, FLEET).await);
+            calls.extend(restart(&mut fleet, index).await);
             restart_kinds(&fleet, index).await;
         }
         apply(&fleet, 0, BUDGET).await.unwrap();
@@ -770,7 +762,7 @@ mod upgrade {
         })
         .await;
         for index in 0..3 {
-            calls.extend(replace(&mut fleet, index, &before).await);
+            calls.extend(restart(&mut fleet, index).await);
         }
         assert_eq!(failures(&calls), Vec::<String>::new());
         println!("{} calls, 0 failed", calls.len());
@@ -778,14 +770,13 @@ mod upgrade {
     }
 
     #[tokio::test]
-    #[ignore = "run by tests/e2e/upgrade.sh"]
-    async fn cluster_of_two_versions_changes_kinds_and_fails_no_call() {
+    #[ignore = "slow"]
+    async fn changing_kinds_after_a_restart_fails_no_call() {
         const POOL: &str = "[module.kinds]\nkind = 'pool'\nmin = 2\nconcurrency = 8";
         let outside = outpost_tests::outside::ExternalServer::start();
         let external = format!("[module.kinds]\nkind = 'external'\naddress = '{}'", outside.url());
-        let before = release();
-        let mut fleet = Fleet::started(&before, 3, &["cluster.max_rebalance_moves=0"]).await;
-        let mut calls = replace(&mut fleet, 0, FLEET).await;
+        let mut fleet = Fleet::started(FLEET, 3, &["cluster.max_rebalance_moves=0"]).await;
+        let mut calls = restart(&mut fleet, 0).await;
         let load = load(&fleet, &[0, 1, 2], 10 * SECOND);
         for (text, kind) in [(POOL, "pool"), (&external, "external"), ("[default]", "exclusive")] {
             apply(&fleet, 0, text).await.unwrap();

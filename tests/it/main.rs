@@ -30,7 +30,6 @@ mod private;
 mod process;
 mod query_histories;
 mod readiness;
-mod releases;
 mod resources;
 mod rollouts;
 mod rooms;

@@ -13,7 +13,7 @@ mod postgres;
 mod processes;
 mod reminders;
 mod splits;
-pub(crate) mod stores;
+mod stores;
 mod transactions;
 mod writers;
 

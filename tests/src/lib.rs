@@ -360,7 +360,6 @@ impl Everywhere for ScriptedService {
 #[must_use]
 pub fn fleet() -> App {
     let everywhere = || async { Ok::<_, BoxError>(EverywhereServer::new(ScriptedService::default())) };
-    // Bump the version when the services change, or `tests/e2e/upgrade.sh` cannot roll back to the last release.
     app_of_version("1.1.0", ScriptedService::default())
         .add(Module::new("everywhere", everywhere).public().on_every_node())
 }

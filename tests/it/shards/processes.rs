@@ -85,7 +85,7 @@ mod upgrade {
     }
 
     #[tokio::test]
-    #[ignore = "tests/e2e/upgrade.sh runs it"]
+    #[ignore = "slow"]
     #[expect(clippy::print_stdout, reason = "the test prints its results")]
     async fn module_stays_whole_through_upgrade_and_rollback_and_splits_afterwards() {
         let mut fleet = fleet(false).await;

@@ -10,7 +10,7 @@ use wallets::v1::{DepositRequest, wallet_client::WalletClient};
 use super::*;
 
 /// Extracts the cluster ID from a status problem that suggests `outpost module adopt`.
-pub(crate) fn advised(troubles: &[String]) -> Option<String> {
+pub(super) fn advised(troubles: &[String]) -> Option<String> {
     let (_, advice) = troubles.iter().find_map(|trouble| trouble.split_once(" --from "))?;
     Some(advice.split('`').next()?.to_owned())
 }

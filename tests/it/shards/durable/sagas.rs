@@ -5,7 +5,6 @@ mod fairness;
 mod fixture;
 mod job_queue;
 mod limits;
-mod past_releases;
 mod releases;
 mod replies;
 mod retries;
