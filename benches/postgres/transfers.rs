@@ -2,6 +2,10 @@
 //!
 //! The workload consists of transfers, because each transfer inserts an outbox entry and its delivery deletes the
 //! entry. No delay is added, since it would hide the time spent in the database.
+//!
+//! Entity rows are updated in place, so a long snapshot slows down entities that change often. Looking up the newest
+//! version first doesn't help, because the primary key check still visits the others, and dropping the primary key
+//! doubles the cost of an ordinary update.
 
 use std::time::Duration;
 

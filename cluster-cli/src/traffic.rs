@@ -6,6 +6,8 @@
 //! two readings ─▶ rates ─┬─▶ call graph
 //!                        └─▶ diagnosis: latency breakdown per module
 //! ```
+//!
+//! Computing rates here means that a node needs no history or background task to support the dashboard.
 
 pub(crate) mod diagnosis;
 pub(crate) mod rates;

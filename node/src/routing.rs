@@ -7,6 +7,8 @@
 //! this node's instances ─┘
 //! ```
 //!
+//! An update only revisits changed assignments and local modules.
+//!
 //! **Invariant:** this layer makes no routing decisions. It only resolves the result of `destination` to connections
 //! and services.
 

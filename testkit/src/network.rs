@@ -5,6 +5,8 @@
 //! ```
 //!
 //! As with a real partition, open connections are not reset. They stall, and resume once the partition heals.
+//!
+//! With relays, a node only needs a hook to look up the address to connect to, and we don't have to wrap its sockets.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

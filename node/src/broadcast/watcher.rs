@@ -2,6 +2,8 @@
 //!
 //! A single event, such as a node restart, causes a gap for all watchers at the same time. To avoid a thundering herd,
 //! watchers of the same key share one read, and reads for different keys are staggered.
+//!
+//! The wait for a shared read is limited, because the watcher that performs it stalls if its client stops reading.
 
 use std::{future::poll_fn, sync::Arc, time::Duration};
 

@@ -6,6 +6,8 @@
 //!   ones. See Choudhury and Hahne, "Dynamic Queue Length Thresholds for Shared-Memory Packet Switches" (1998).
 //! - Request streams, which can stay open indefinitely, are limited to half of the memory.
 //! - A reservation that is waiting on a slow peer is evicted when other calls need the memory.
+//!
+//! Without eviction, an attacker could lock out other clients by leaving request bodies unfinished.
 
 use std::{
     collections::BTreeMap,

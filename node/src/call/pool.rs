@@ -7,6 +7,8 @@
 //! Each host has `concurrency` permits. A remote permit is held by keeping a stream open, so it is released
 //! automatically if the caller is dropped or its node fails.
 //!
+//! Picking the least loaded host in advance would rely on stale data, so expensive calls would queue behind each other.
+//!
 //! **Invariant:** a call never waits for one host while another host has a free permit. The exceptions are when the
 //! free host has been ejected, and when the call is a stream from a client that has used up its share of permits.
 

@@ -1,6 +1,9 @@
 //! Settings for external modules and pools.
 //!
 //! These settings only take effect while the module is placed as an external module or a pool.
+//!
+//! The address of an external server is stored in the placement log, but its credentials are settings. Otherwise,
+//! anyone who can read the placement could also read the secrets.
 
 use std::path::PathBuf;
 

@@ -4,6 +4,8 @@
 //! client ─ traceparent ─▶ ingress: samples ─▶ span ─ call context ─▶ handle: span ─ traceparent ─▶ another node: span
 //! ```
 //!
+//! Traces cross nodes as ordinary metadata, which keeps them out of the link's frame format.
+//!
 //! **Invariant:** the sampling decision is only made where a trace starts. An unsampled trace produces no spans and is
 //! propagated unchanged.
 

@@ -2,6 +2,9 @@
 //!
 //! Call IDs, timeouts, crash accounting and dead-lettering are all handled here, so that they behave identically for
 //! every kind of delivery.
+//!
+//! Attempts that never reach the method are not counted, so that a canary or a rolling restart can't exhaust the
+//! retries of healthy deliveries.
 
 use std::{sync::Arc, time::Duration};
 

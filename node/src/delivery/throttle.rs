@@ -6,6 +6,9 @@
 //!
 //! Only one attempt per key competes for the method's limits, so keys take turns.
 //!
+//! One module enforces the limits, at the price of a call to it for each limited attempt. Dividing them among the nodes
+//! would waste capacity whenever the backlog is uneven, and could not express a limit of 1.
+//!
 //! **Invariant (INV-27):** permits are only granted by the module's current owner, and their streams end before another
 //! owner starts. A new owner assumes that every burst has just been used.
 

@@ -1,5 +1,9 @@
 //! [`Module::on_delete`], which lets an entity send its last calls when its key prefix is deleted.
 //!
+//! The hook's calls are delayed past the deadlines of the entity's earlier ones. Waiting for their replies would keep a
+//! tenant's data for as long as its slowest saga, so we only do that for a step without a deadline. The deletion's
+//! record says whether it needs a hook, or a rollback to a version without one would skip the remaining refunds.
+//!
 //! **Invariant (INV-24):** these calls are committed together with the entity's removal. Once a version with a hook has
 //! requested a deletion or started on it, a version without one leaves the remaining entities alone.
 

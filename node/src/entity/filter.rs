@@ -1,4 +1,8 @@
 //! Applies the predicates of [`Query::filter`](crate::Query::filter) to rows, and limits how many rows a query skips.
+//!
+//! Without filters, a list with three optional conditions would need eight index entries per entity. A predicate is a
+//! closure that runs on the node, so there is no query language. A page that reaches the limit fails rather than come
+//! back short, since callers would mistake an empty page for a missing item.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},

@@ -1,7 +1,8 @@
 //! Memory accounting for entities. Each module has a single limit on each node.
 //!
-//! A shard can only evict its own entities, so each shard is entitled to an equal share of the limit. Once the limit is
-//! reached, shards below their share continue to accept new keys while shards above it evict.
+//! A shard can only evict its own entities, because saving them requires entering its gate. Each shard is therefore
+//! entitled to an equal share of the limit. Once the limit is reached, shards below their share continue to accept new
+//! keys while shards above it evict.
 
 use std::sync::{
     Arc,

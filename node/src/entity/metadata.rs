@@ -1,5 +1,8 @@
 //! The record of an entity's index entries and collections. This module performs no I/O.
 //!
+//! The record shares a column with the entity's reminders, and keys are listed by a built-in index rather than by a
+//! database index, so that no migration has to lock the entity table.
+//!
 //! **Invariant (INV-21):** an entity's row lists exactly the index entries that exist for it, because both are written
 //! in the same commit. Any version of the program can therefore remove them, even one that doesn't declare the index.
 

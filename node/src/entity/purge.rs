@@ -5,6 +5,9 @@
 //! the shard that confirms the last range also removes cached responses and collection rows, and marks it as done
 //! ```
 //!
+//! A deleted prefix stays blocked instead of being compared with the time at which a call was sent. An old event can
+//! cause a new call, which no timestamp would catch.
+//!
 //! **Invariant (INV-24):** a shard only confirms its range while it rejects all calls to the prefix, and after every
 //! call that was already running has finished. Later owners learn about the tombstone before they serve.
 

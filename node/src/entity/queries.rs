@@ -1,4 +1,7 @@
 //! The [`Queries`] factory parameter.
+//!
+//! A module can let others query its entities directly, although they otherwise only reach it through calls. A stream
+//! that is served by a shard ends when the shard moves, whereas one that reads the store doesn't.
 
 use std::{
     fmt,

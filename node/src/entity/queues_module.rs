@@ -2,6 +2,10 @@
 //!
 //! It is an ordinary durable module with an outbox, so it has a single owner, and its calls are delivered like those of
 //! any entity.
+//!
+//! Limited calls stay in their sender's outbox. If they were handed to this module, it could deliver an entry that the
+//! sender's retried commit then inserts again. For the same reason, `JobQueue` calls this module instead of writing to
+//! the store.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Checks at compile time that a stored call goes to a service that its sender has declared.
+//!
+//! An outbox lists its receivers in its type. Generated code implements a trait for each method's ID, which calls
+//! already carry for `reply_to`.
 
 use std::fmt::Debug;
 

@@ -2,6 +2,8 @@
 //!
 //! Writing a row doesn't load it, so the transaction keeps the stored value of each row that the method reads. A row
 //! that is written without having been read is replaced as a whole.
+//!
+//! Reading the stored value at the commit would cover those rows too, but would add a round trip to every such write.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 

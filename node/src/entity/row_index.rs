@@ -7,6 +7,12 @@
 //!
 //! An entity can have any number of rows, so their entries cannot be listed in its own row. Each row has an
 //! [`EntryList`] in the store instead.
+//!
+//! A transaction reads that list before it replaces the row. The store could look it up in the commit instead, but the
+//! node needs the old entries to notify live queries.
+//!
+//! Deleting an entity leaves the entries to the background cleanup, so that it stays a small commit. This is why such
+//! an index cannot be unique: a deleted entity would hold on to its values.
 
 use std::{any::Any, sync::Arc};
 

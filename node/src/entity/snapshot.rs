@@ -10,6 +10,8 @@
 //!
 //! Entities that are already in the store are omitted from snapshots. The exception is a state sample, which includes
 //! them in the same format that the store uses.
+//!
+//! Transferring stored entities could drop fields that an older version cannot preserve.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 

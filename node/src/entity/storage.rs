@@ -1,5 +1,8 @@
 //! Loads and saves the entities of a durable shard.
 //!
+//! Cached responses have their own table, at the cost of a read before each call with an ID. If they were stored in the
+//! entity's row, a busy key could evict a response before its caller retried.
+//!
 //! **Invariant:** loads and saves for the same key never overlap, and a move waits for them to finish. If the outcome
 //! of a save is unknown, it is resolved by a later batch before the key is loaded again.
 

@@ -3,6 +3,14 @@
 //! **Invariant (INV-15):** a method operates on a copy of its entity, which also buffers the method's outgoing
 //! messages. The original is only replaced on commit. Errors, panics and cancellation therefore all roll back in the
 //! same way, by dropping the copy.
+//!
+//! In-memory entities are copied too. Rolling back by reloading would cost a read per rejected request, and make `Err`
+//! behave differently for durable entities. Decoding saved JSON would be slower than cloning, and would reset skipped
+//! fields.
+//!
+//! A change that the store may skip, because it consumes an outbox entry or claims a unique value, keeps the lock until
+//! it is committed. Otherwise, one caller's conflict would fail the calls behind it. A group of changes is saved by the
+//! call that started it, so an uncontended write never changes tasks.
 
 use futures_util::FutureExt as _;
 use tonic::Status;

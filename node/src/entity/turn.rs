@@ -8,6 +8,9 @@
 //! ```
 //!
 //! In the common case, a call completes without waiting. The slow paths are boxed to keep the call's future small.
+//!
+//! A delivery's timeout cancels its method. A method called by a client runs to completion instead, because there is no
+//! guarantee that it will be retried.
 
 use std::{
     future::poll_fn,

@@ -1,4 +1,7 @@
 //! The [`Entity`] type, through which methods access their per-key state.
+//!
+//! Applications cannot construct an `Entity`, because assigning a new one would drop the messages that the method has
+//! already sent. Unit tests use `DetachedEntity` instead.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,6 @@
 //! Versioning and upgrades for entity state. This module performs no I/O.
+//!
+//! Versions are declared at registration, because a state check has to read state without running the factory.
 
 use std::{
     fmt,

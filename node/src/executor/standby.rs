@@ -8,6 +8,8 @@
 //! task:     poll the connection ─▶ park it ─▶ run calls ─▶ reclaim it ─▶ poll the connection ...
 //! monitor:                            └─ timeout ─▶ new task: poll the connection ...
 //! ```
+//!
+//! The monitor is used because a timer for each call would cost more than the spawn that inlining saves.
 
 use std::{
     future::poll_fn,

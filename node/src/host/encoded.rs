@@ -2,6 +2,8 @@
 //!
 //! The fast paths use this to bypass the tonic server. The generated server uses it too, so that tonic's machinery is
 //! compiled once instead of once per method.
+//!
+//! The cost is one more copy of each response that misses the fast paths.
 
 use std::{convert::Infallible, pin::Pin, sync::Arc};
 

@@ -7,6 +7,9 @@
 //!   most queued calls.
 //! - Clients control how long their streams stay open, so the streams of a single client are limited to 7/8 of the
 //!   permits.
+//!
+//! A client with several connections gets several turns, which is acceptable because the order only matters when no
+//! permits are free. The stream limit holds permits in reserve, so a second connection must not bypass it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

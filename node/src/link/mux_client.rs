@@ -6,6 +6,8 @@
 //!   └── pending, by ID ◀═════════════════════┘
 //! ```
 //!
+//! Opening a stream would account for most of the cost of a unary call. HTTP/2 flow control provides backpressure.
+//!
 //! **Invariant:** a failed call is reported as never having run only if it was still in the send queue when the stream
 //! closed, or if its ID is higher than the last ID that the peer accepted. In every other case it may have run.
 

@@ -113,6 +113,9 @@ impl Threads {
 }
 
 /// Lowers the priority of the calling thread. This is a no-op except on Linux, where nice values are per thread.
+///
+/// We don't use the idle scheduling policy, because busy workers could then starve the module, along with anything that
+/// waits for a lock that it holds.
 fn lower_priority() {
     /// Under contention, a thread with this nice value receives about a tenth of the CPU time of a normal thread.
     const NICE: i32 = 10;

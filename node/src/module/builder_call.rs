@@ -1,4 +1,7 @@
 //! Records the builder methods called on a module, so that conflicting options can be reported at startup.
+//!
+//! Letting the last option win could silently discard state. Typestate could catch a conflict at compile time, but then
+//! functions could no longer accept an arbitrary `Module`.
 
 /// A module option that can only be set to one value.
 #[derive(Debug, Clone, PartialEq, Eq)]

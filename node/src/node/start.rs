@@ -446,7 +446,7 @@ impl<'a> Startup<'a> {
         self.tasks.spawn_on(following.boxed(), workers.handle());
         if cluster.is_alone() {
             // A standalone node has nowhere else to run a module that fails to start, so treat that as a startup
-            // failure.
+            // failure. The cause is almost always a misconfiguration.
             let starting = async {
                 cluster.settled().await;
                 // We can only be sure that we are alone once a quorum has confirmed our lease, even as the only voter.

@@ -9,6 +9,9 @@
 //! A running node writes heartbeats (see `heartbeat`). If it has no lease, it watches the record by the same rules, and
 //! restarts once its cluster is gone. `tests/model/README.md` lists the rules and explains why each of them is needed.
 //!
+//! A node restarts instead of joining the successor in place, because its modules, routes and connections all assume
+//! that the cluster ID never changes and that the log never goes back.
+//!
 //! **Invariant (INV-28):** a successor only starts once its predecessor can no longer serve durable modules or run jobs.
 
 mod heartbeat;

@@ -9,6 +9,8 @@
 //! not tracked separately. Like `outpost status`, a scrape runs the scheduler, so scrapes are serialized and their
 //! output is cached for one second. Every metric must be documented in `docs/metrics.md`, which is enforced by a test.
 //!
+//! The endpoint has its own port because firewalls filter by port rather than by path.
+//!
 //! **Invariant:** label values are constants, names defined by the application, or node names. They never come from
 //! callers, who could otherwise overwhelm the monitoring system with unbounded cardinality.
 

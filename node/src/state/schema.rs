@@ -5,6 +5,9 @@
 //! then returns an error that describes the value expected there. Because no value is ever constructed, a type that
 //! rejects placeholder values, such as a UUID, does not prevent its sibling fields from being discovered. This module
 //! performs no I/O.
+//!
+//! Declared schemas would go stale. A new version also restores samples of the real state, and we need both checks:
+//! samples miss evicted entities and unused variants, while schemas miss anything that serde buffers.
 
 mod probe;
 

@@ -8,6 +8,8 @@
 //! List elements have no stable path, and an opaque value can change variants undetected, so unknown fields inside them
 //! are not preserved. Instead, `placement/src/schema.rs` and [`check_sample`] reject any rollout that would add such a
 //! field. This module performs no I/O.
+//!
+//! Matching list elements by position or content instead could silently attach fields to the wrong element.
 
 use std::collections::{BTreeMap, BTreeSet};
 

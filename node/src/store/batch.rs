@@ -7,6 +7,9 @@
 //! - If the response to a batch is lost, committing any later batch resolves the uncertainty, because the earlier batch
 //!   has either been applied by then or never will be.
 //! - If the store loses a confirmed batch in a restore or failover, it rejects the next batch.
+//!
+//! Batches are numbered per node rather than per shard, so a batch updates a single counter and only locks its fences.
+//! No other node advances that counter, so a node can detect a restore even after its shards have moved.
 
 use std::{collections::BTreeMap, sync::Arc};
 

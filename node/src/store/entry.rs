@@ -5,6 +5,11 @@
 //!
 //! A call that has a reply method is not deleted at that point, but turned into its reply, which has another ID.
 //!
+//! A row per delivery costs one copy of an event per subscriber. A cursor would be unable to pass a dead letter, would
+//! have to be divided in a split, and could skip events that commit late. Rows also let a durable receiver apply an
+//! event exactly once without tracking IDs. A reply reuses its call's row, so that one conditional update decides
+//! between a success, a timeout and a late attempt.
+//!
 //! **Invariant (INV-25, INV-26):** the first transaction that ends a call decides its outcome. All later ones, including
 //! the commit of an attempt that is still running, find no entry and have no effect.
 

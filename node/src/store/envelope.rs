@@ -2,6 +2,8 @@
 //!
 //! Most entries store only their request. An entry with more to store wraps the request in an [`Envelope`], whose field
 //! numbers are reserved by protobuf, so that the first bytes of the column tell the two apart.
+//!
+//! The reply method and the delay have no columns of their own, because adding a column would lock the table.
 
 use bytes::Bytes;
 use outpost_proto::v1::Reply;

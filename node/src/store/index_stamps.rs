@@ -8,7 +8,8 @@
 //!
 //! An index function can change without its name or type changing. Whenever a different build of the program takes over
 //! a shard, it therefore *sweeps* the shard and compares the stored entries with the ones that it computes. The index
-//! remains ready unless the sweep finds a difference.
+//! remains ready unless the sweep finds a difference, so it can briefly return outdated entries. Taking it offline
+//! would interrupt every query at every deployment, and a version number instead of the sweep could be forgotten.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -4,6 +4,9 @@
 //! group without waiting for the response hides that latency. Once the server is busy, though, more groups only mean
 //! smaller ones, and thus more fsyncs for the same work. The aim is to keep the server just busy, which is the idea
 //! behind Cardwell et al., "BBR: Congestion-Based Congestion Control" (2016).
+//!
+//! Groups are pipelined on one connection. On several, they would wait for each other's fence locks, and would each
+//! need their own position.
 
 use std::time::Duration;
 

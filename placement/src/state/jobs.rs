@@ -1,4 +1,6 @@
 //! Tracks the runs of scheduled jobs, so that each occurrence runs on only one node in the cluster.
+//!
+//! Runs are recorded in the log, so that jobs don't need a database.
 
 use outpost_proto::{
     delivery::Attempts,

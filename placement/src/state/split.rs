@@ -9,6 +9,9 @@
 //! settled ─ Command::Split ─▶ owner seals and partitions the state ─ AssignmentChange::Split ─▶ shards, epoch + 1
 //! ```
 //!
+//! Splits are irreversible, so a running module is only ever split by an operator and never by a rollout, which might
+//! be rolled back.
+//!
 //! **Invariant:** a shard is added to the log only after its owner has the shard's complete state and has closed the
 //! parent's gate.
 

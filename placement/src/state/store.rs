@@ -4,6 +4,10 @@
 //! A standby, a restored backup and a clone all have the ID of the store that they were copied from, so the cluster
 //! also records an *instance*, which changes whenever the database restarts or fails over.
 //!
+//! Comparing contents would not work: a fresh copy has every commit that a new node could look for, and a logical
+//! replica keeps receiving them. The price is a round through the log after each database restart, and a wait for the
+//! lease of any node that crashed at the same time.
+//!
 //! **Invariant (INV-20):** the cluster only switches to another instance by itself once no node is still using the
 //! current one, and never to an instance that was seen running alongside it.
 

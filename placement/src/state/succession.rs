@@ -2,6 +2,8 @@
 //!
 //! A successor has a new cluster ID, so that it ignores the nodes of its predecessor. It inherits everything else,
 //! including the log index and the ownership of stored data.
+//!
+//! Stored data belongs to the ID of the first cluster, called the *lineage*, so a successor has nothing to adopt.
 
 use outpost_proto::id::{Epoch, NodeId, Timestamp};
 

@@ -2,6 +2,8 @@
 //!
 //! This module parses tonic's output and takes all types, names and doc comments from it. As a result, every tonic and
 //! prost option also applies to handles, and their naming rules do not have to be duplicated here.
+//!
+//! Handles return `tonic::Response<T>`, which makes them interchangeable with tonic clients.
 
 use std::collections::HashMap;
 

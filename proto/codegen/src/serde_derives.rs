@@ -2,6 +2,9 @@
 //!
 //! A message can only derive the traits if all of its fields implement them, which is not the case for types from other
 //! crates. Only prost knows which types those are, so this module edits its output instead of setting attributes.
+//!
+//! We don't store messages with the protobuf JSON mapping, because it would need reflection on every save, and the
+//! state's schema could not be compared between versions.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,7 @@
 //! Validates responses from other nodes and extracts placement hints from them.
+//!
+//! A node that receives a call for a module that has moved forwards it, and includes the new location in the response.
+//! Unlike a redirect, this never requires the caller to resend a stream.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
 //! Attaches the application's `tracing` spans to the trace of the enclosing call.
+//!
+//! Logs and spans look up the current trace on demand, so tracing adds no cost to a poll.
 
 use opentelemetry::{
     Context,

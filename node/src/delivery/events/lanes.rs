@@ -11,6 +11,9 @@
 //! buffered in their bucket's inbox. If the inbox is full or a stream is blocked, the entries stay in the store and the
 //! bucket schedules a paginated *scan* instead, which keeps memory usage independent of the backlog size.
 //!
+//! A dedicated lane lets a backlog wait in the store without being read, and without holding up other methods or keys.
+//! It gives up ordering between that method and the module's others.
+//!
 //! **Invariant:** an entry is added to an inbox only if all earlier entries in its stream are delivered, in flight or
 //! already in the inbox.
 //!

@@ -1,4 +1,7 @@
 //! Runs a single attempt at firing a reminder and persists the result in its entity.
+//!
+//! The attempt is also persisted before it runs. This costs an extra write, but it is the only way for the next owner
+//! to learn which reminder crashed the process.
 
 use std::{sync::Arc, time::Duration};
 

@@ -3,6 +3,8 @@
 //! Routers obtain upgraded connections from an `OnUpgrade`, which only hyper can construct. To get one, we have hyper
 //! serve a synthetic request over an in-memory connection. This works the same way whether the client is connected to
 //! this node or to another one.
+//!
+//! The extra connection costs 3 KiB per socket, but lets one mechanism track and close both local and remote sockets.
 
 use std::{convert::Infallible, io, pin::pin};
 

@@ -10,6 +10,9 @@
 //! Restarts are invisible to the migration state machine. The instance retains its ID, and keeps the old state until
 //! the new state has been fully restored.
 //!
+//! A module's dependents are not restarted. Erlang/OTP restarts them because they hold a dead process ID, whereas a
+//! handle outlives the instance.
+//!
 //! **Invariant:** a restart only runs while the state machine expects the gate to be open and no move is in progress.
 //! As a result, a move always transfers the state that actually served calls, and a failed module can still be moved.
 

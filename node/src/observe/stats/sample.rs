@@ -5,6 +5,9 @@
 //! Each call is sampled with probability `1 / weight` and then counted `weight` times, which gives an unbiased estimate
 //! regardless of call order (Horvitz and Thompson, 1952). The weight adapts to the thread's call rate. At low rates it
 //! is 1, so the metrics are exact.
+//!
+//! A few hundred calls per second are always sampled on each thread, because Prometheus needs counters that keep
+//! advancing between scrapes.
 
 use std::{cell::Cell, time::Duration};
 

@@ -3,6 +3,9 @@
 //! A single cause can have many symptoms. For example, a misconfigured store prevents every shard of every durable
 //! module from being placed on any node. The most fundamental causes are therefore listed first, and a symptom is
 //! omitted if an earlier line already explains it. This module performs no I/O.
+//!
+//! The node does this rather than the CLI, so that the dashboard, `outpost status --check` and scripts see the same
+//! list.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,6 +4,9 @@
 //! body ─▶ whole message: size, time, memory ─▶ decompressed ─▶ transcoded ─▶ plain gRPC message
 //! ```
 //!
+//! Reading whole messages gives up pipelining for large ones, but it confines the cost of a slow client to the node
+//! that it connected to, and makes errors identical on every node.
+//!
 //! **Invariant (INV-14):** a message is never forwarded until it has been received in full. Memory is reserved as the
 //! bytes arrive and is held until the response starts.
 

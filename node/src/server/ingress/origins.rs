@@ -3,6 +3,8 @@
 //! CORS only prevents a page from reading a response. Form submissions, WebSockets and some API calls don't trigger a
 //! preflight and would still run, so the node rejects them itself. Like Go's `CrossOriginProtection`, this relies on
 //! headers that browsers add and does not affect other clients.
+//!
+//! The check is built in because a middleware would be easy to forget. It needs no CSRF tokens.
 
 use http::{HeaderName, HeaderValue, Request, header};
 use outpost_proto::keys::metadata as keys;

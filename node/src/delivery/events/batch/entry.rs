@@ -200,6 +200,8 @@ impl<'a> EntryDelivery<'a> {
             let is_stored = response_headers.get(headers::OUTBOX_REPLIED) == Some(&nonce) && status.code() == Code::Ok;
             self.result = CallResult::Taken(if is_stored { message.map(Outcome::Done) } else { None });
         } else if !id.has_reply() {
+            // Business errors are only final for calls that have a reply. Without one, nobody would see the refusal,
+            // and an event may just have arrived before the entity that it refers to.
             call::result(&status)?;
             self.result = CallResult::Ended(Outcome::Done(Bytes::new()));
         } else if status.code() == Code::Ok {
