@@ -7,6 +7,33 @@ use crate::cli::Shop;
 const CHARGE: &str = r#"{"idempotencyKey": "KEY", "amount": {"currencyCode": "EUR", "minorUnits": 5},
     "cardToken": "tok_valid_1111"}"#;
 
+/// The file contains an entity with a reminder and a collection.
+#[tokio::test]
+async fn export_of_0_2_is_imported() {
+    fn records(text: &str) -> Vec<serde_json::Value> {
+        let mut records = Vec::new();
+        for line in text.lines() {
+            let mut record: serde_json::Value = serde_json::from_str(line).unwrap();
+            record["changed_ms"] = 0.into();
+            records.push(record);
+        }
+        records
+    }
+    let sources = outpost::ConfigSources::on_free_ports().set("store.url", "sqlite::memory:");
+    let cli = Shop { node: auctions::app().start(&sources).await.unwrap() };
+    cli.run(&["status", "--check", "--wait", "1m"]).await.ok();
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("auctions.jsonl");
+    let old = include_str!("entities/auctions-0.2.0.jsonl");
+    std::fs::write(&path, old).unwrap();
+
+    let file = path.to_str().unwrap();
+    cli.run(&["entity", "import", "auctions", file]).await.ok();
+    std::fs::remove_file(&path).unwrap();
+    cli.run(&["entity", "export", "auctions", file]).await.ok();
+    assert_eq!(records(&std::fs::read_to_string(&path).unwrap()), records(old));
+}
+
 #[tokio::test]
 async fn export_and_import_round_trip_with_validation() {
     let (source, target) = tokio::join!(Shop::start(), Shop::start());

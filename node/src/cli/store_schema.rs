@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Args;
 
 use super::print;
-use crate::store::migrations::{SCHEMA_VERSION, postgres_script};
+use crate::store::migrations::{MIGRATIONS, postgres_script};
 
 /// Maximum length of a role name in bytes. PostgreSQL would truncate a longer one.
 const MAX_ROLE_LENGTH: usize = 63;
@@ -47,10 +47,11 @@ fn role(name: &str) -> Result<String, RoleError> {
 }
 
 pub(super) fn run(args: &StoreSchemaArgs) -> ExitCode {
-    let migrations = postgres_script();
+    let migrations = postgres_script(MIGRATIONS);
+    let version = MIGRATIONS.len();
     let grants = args.grant.as_ref().map(|role| grants(&migrations, role)).unwrap_or_default();
     print(&format!(
-        "-- Creates the Outpost store, or migrates it to schema version {SCHEMA_VERSION}.\n\
+        "-- Creates the Outpost store, or migrates it to schema version {version}.\n\
          -- Run this script in the application's database, with the same `search_path` as the application.\n\
          -- Migrations that have already been applied are skipped, so it is safe to run it again.\n\
          BEGIN;\n\n{migrations}{grants}\nCOMMIT;\n"

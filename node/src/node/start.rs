@@ -301,7 +301,7 @@ impl<'a> Startup<'a> {
         listener: TcpListener,
         succession: Option<Arc<Succession>>,
     ) -> Result<Cluster, StartError> {
-        let store = self.runtimes.workers.around(self.storage.reach()).await;
+        let store = self.runtimes.workers.around(self.storage.reach()).await?;
         if let (None, Some(Ok(_)), Some(database)) = (&succession, &store, &self.storage.database) {
             self.runtimes.workers.around(succession::check_unclaimed(database)).await?;
         }

@@ -88,9 +88,12 @@ impl StorageBackends {
 
     /// Connects to the store and returns its identity for the node's registration, or `None` if no module needs a
     /// store.
-    pub(super) async fn reach(&self) -> Option<StoreReachability> {
-        let Some(store) = &self.store else { return self.is_needed.then(|| Err(NO_STORE.to_owned())) };
-        store.connect().await;
+    ///
+    /// # Errors
+    /// Returns an error if the database was created by Outpost 0.2.
+    pub(super) async fn reach(&self) -> Result<Option<StoreReachability>, StartError> {
+        let Some(store) = &self.store else { return Ok(self.is_needed.then(|| Err(NO_STORE.to_owned()))) };
+        store.connect().await.map_err(|error| StartError::Store(format!("{}: {error}", store.database.display_url)))?;
         let reach = reach(store, &store.condition().borrow());
         match &reach {
             Ok(KnownStore { id, place, .. }) => {
@@ -98,7 +101,7 @@ impl StorageBackends {
             }
             Err(problem) => tracing::error!("cannot host durable modules until the store is available: {problem}"),
         }
-        Some(reach)
+        Ok(Some(reach))
     }
 }
 

@@ -171,6 +171,9 @@ impl Succession {
                 Err(error) => error,
             };
             let location = &self.table.0.display_url;
+            if error == StoreError::Obsolete {
+                return Err(StartError::Store(format!("{location}: {error}")));
+            }
             if matches!(error, StoreError::Rejected(_)) || Instant::now() >= deadline {
                 return Err(StartError::Cluster(format!(
                     "failed to access the cluster record in the store at {location}: {error}; check `store.url`, the \

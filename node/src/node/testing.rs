@@ -9,7 +9,14 @@ use parking_lot::Mutex;
 
 use super::App;
 use crate::module::ServiceSet;
-pub use crate::{machine::NetworkSwitch, module::factory::NoServices, store::database::StoreFaults};
+pub use crate::{
+    machine::NetworkSwitch,
+    module::factory::NoServices,
+    store::{
+        database::StoreFaults,
+        migrations::{MIGRATIONS, Migration, postgres_script},
+    },
+};
 
 /// Routes this node's connections to other nodes through `switch`, so that tests can partition the network.
 pub fn set_switch(app: &mut App, switch: Arc<dyn NetworkSwitch>) {

@@ -81,7 +81,7 @@ impl IndexEdit {
     }
 }
 
-/// The discriminants are passed to the `outpost_commit_5` SQL function.
+/// The discriminants are passed to the `outpost_commit` SQL function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IndexAction {
     Remove = 0,

@@ -14,9 +14,6 @@ use super::{
 };
 use crate::machine::disk;
 
-/// The first schema version that has the table.
-const SINCE_VERSION: i64 = 6;
-
 /// The cluster record, without its copy of the cluster state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ClusterRecord {
@@ -88,7 +85,7 @@ pub(crate) struct ClusterTable(pub(crate) Arc<StoreDatabase>);
 
 impl ClusterTable {
     pub(crate) async fn exists(&self) -> Result<bool, StoreError> {
-        Ok(self.0.with_timeout(self.0.engine.schema_version()).await? >= SINCE_VERSION)
+        Ok(self.0.with_timeout(self.0.engine.schema_version()).await? > 0)
     }
 
     /// Applies any missing migrations.

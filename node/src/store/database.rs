@@ -12,7 +12,7 @@ use super::{
     dialect::Dialect,
     engine::{Columns, Statement, StatementKind, StoreEngine, StoreError, StoreValue},
     location::StoreLocation,
-    migrations::{self, SCHEMA_VERSION},
+    migrations::{self, MIGRATIONS, Migration},
     pacing::{Latencies, Pace},
     stats::StoreStats,
 };
@@ -153,7 +153,7 @@ impl StoreDatabase {
     ///
     /// If the database is empty, this creates the tables and assigns a new store ID.
     pub(super) async fn identify(&self) -> Result<StoreIdentity, StoreError> {
-        self.migrate().await?;
+        self.migrate(MIGRATIONS).await?;
         self.with_timeout(self.engine.identity()).await
     }
 
@@ -161,14 +161,15 @@ impl StoreDatabase {
     pub(super) async fn register(&self, writer: &str) -> Result<(StoreIdentity, BatchPosition), StoreError> {
         match self.with_timeout(self.engine.register(writer.to_owned())).await {
             // The database may be empty, or may have been restored from a backup with an older schema.
-            Err(StoreError::Rejected(_)) => self.migrate().await?,
+            Err(StoreError::Rejected(_)) => self.migrate(MIGRATIONS).await?,
             registered => return registered,
         }
         self.with_timeout(self.engine.register(writer.to_owned())).await
     }
 
     /// Applies any missing migrations. A newer schema is fine, because migrations are additive.
-    async fn migrate(&self) -> Result<(), StoreError> {
+    pub(super) async fn migrate(&self, migrations: &[Migration]) -> Result<(), StoreError> {
+        let latest = migrations.len() as i64;
         let version = match self.with_timeout(self.engine.schema_version()).await {
             Err(StoreError::Rejected(error)) if self.dialect() == Dialect::Postgres => {
                 return Err(StoreError::Rejected(format!(
@@ -178,14 +179,14 @@ impl StoreDatabase {
             }
             version => version?,
         };
-        if version >= SCHEMA_VERSION {
+        if version >= latest {
             return Ok(());
         }
-        match self.with_timeout(self.engine.migrate(migrations::script(self.dialect(), version))).await {
-            Ok(()) if version > 0 => tracing::info!(from = version, to = SCHEMA_VERSION, "migrated store schema"),
+        match self.with_timeout(self.engine.migrate(migrations::script(self.dialect(), migrations, version))).await {
+            Ok(()) if version > 0 => tracing::info!(from = version, to = latest, "migrated store schema"),
             Ok(()) => {}
             // Another node ran the migration first.
-            Err(_) if self.with_timeout(self.engine.schema_version()).await? >= SCHEMA_VERSION => {}
+            Err(_) if self.with_timeout(self.engine.schema_version()).await? >= latest => {}
             Err(StoreError::Rejected(error)) => {
                 let remedy = match self.dialect() {
                     Dialect::Sqlite => "",
@@ -195,7 +196,7 @@ impl StoreDatabase {
                     }
                 };
                 return Err(StoreError::Rejected(format!(
-                    "failed to migrate the schema from version {version} to {SCHEMA_VERSION}: {error}{remedy}"
+                    "failed to migrate the schema from version {version} to {latest}: {error}{remedy}"
                 )));
             }
             Err(error) => return Err(error),

@@ -33,6 +33,14 @@ pub(crate) enum StoreError {
     /// The shard's fence belongs to a different owner.
     #[error("write rejected because the shard has been fenced by another owner")]
     Fenced,
+    /// The request had no effect because the database has a schema that cannot be migrated.
+    #[error(
+        "the database was created by Outpost 0.2, whose schema this version cannot read, and has not been changed. \
+         Start the old release of the application, and run `outpost entity export MODULE FILE` for each durable \
+         module. Then start this release with an empty database and data directory, and run `outpost entity import \
+         MODULE FILE`. See \"Upgrading from 0.2\" in docs/store.md"
+    )]
+    Obsolete,
 }
 
 impl StoreError {
@@ -177,6 +185,8 @@ pub(crate) trait StoreEngine: fmt::Debug + Send + Sync {
     }
 
     /// Returns the number of migrations that have been applied, which is 0 for an empty database.
+    ///
+    /// Fails with [`StoreError::Obsolete`] if `outpost_store` has no `schema_version` column.
     async fn schema_version(&self) -> Result<i64, StoreError>;
 
     /// Executes a migration script.

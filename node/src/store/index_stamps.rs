@@ -345,8 +345,10 @@ mod tests {
     #[cfg(feature = "sqlite")]
     #[test]
     fn updates_in_one_batch_only_replace_the_ranges_that_they_own() {
+        use crate::store::migrations;
+
         let sql = rusqlite::Connection::open_in_memory().unwrap();
-        sql.execute_batch(&crate::store::migrations::script(Dialect::Sqlite, 0)).unwrap();
+        sql.execute_batch(&migrations::script(Dialect::Sqlite, migrations::MIGRATIONS, 0)).unwrap();
         sql.execute_batch(
             "INSERT INTO outpost_fence (shard, module, owner, epoch, holder) VALUES ('m', 'm', 'c', 2, 'n')",
         )

@@ -124,12 +124,16 @@ impl NodeStore {
     }
 
     /// Makes a single attempt to connect and identify the store. If it fails, [`NodeStore::run`] keeps retrying.
-    pub(crate) async fn connect(&self) {
-        let identity = self.database.identify().await;
-        self.condition.send_modify(|condition| match identity {
-            Ok(identity) => condition.set_identity(&identity),
-            Err(error) => condition.outage = Some(error.to_string()),
-        });
+    ///
+    /// # Errors
+    /// Only returns [`StoreError::Obsolete`], which retrying cannot fix.
+    pub(crate) async fn connect(&self) -> Result<(), StoreError> {
+        match self.database.identify().await {
+            Ok(identity) => self.condition.send_modify(|condition| condition.set_identity(&identity)),
+            Err(StoreError::Obsolete) => return Err(StoreError::Obsolete),
+            Err(error) => self.condition.send_modify(|condition| condition.outage = Some(error.to_string())),
+        }
+        Ok(())
     }
 
     /// Sets the database that the cluster has agreed to use.

@@ -126,7 +126,7 @@ impl PostgresEngine {
 /// Returns a statement that raises an error unless the marker's commit is visible.
 fn check(CommitMarker { store, writer, position, .. }: &CommitMarker) -> String {
     // The instance consists of hex digits, and the writer of a cluster ID and a node name, so neither needs escaping.
-    format!("SELECT outpost_check_3('{}', '{writer}', {}, {})", store.instance, position.generation, position.batch)
+    format!("SELECT outpost_check('{}', '{writer}', {}, {})", store.instance, position.generation, position.batch)
 }
 
 fn parameters(values: &[StoreValue]) -> Vec<PgParameter<'_>> {
@@ -174,14 +174,15 @@ impl StoreEngine for PostgresEngine {
 
     async fn schema_version(&self) -> Result<i64, StoreError> {
         let read = self.activations.run(async |client| {
-            match client.query_typed_opt("SELECT format FROM outpost_store", &[]).await {
-                Ok(Some(row)) => row.try_get(0),
-                Ok(None) => Ok(0),
-                Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(0),
+            match client.query_typed_opt("SELECT schema_version FROM outpost_store", &[]).await {
+                Ok(Some(row)) => row.try_get(0).map(Some),
+                Ok(None) => Ok(Some(0)),
+                Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(Some(0)),
+                Err(error) if error.code() == Some(&SqlState::UNDEFINED_COLUMN) => Ok(None),
                 Err(error) => Err(error),
             }
         });
-        read.await
+        read.await?.ok_or(StoreError::Obsolete)
     }
 
     async fn migrate(&self, script: String) -> Result<(), StoreError> {
@@ -190,7 +191,7 @@ impl StoreEngine for PostgresEngine {
 
     async fn identity(&self) -> Result<StoreIdentity, StoreError> {
         let read = self.activations.run(async |client| {
-            let row = client.query_typed_one("SELECT id, outpost_instance_3() FROM outpost_store", &[]).await?;
+            let row = client.query_typed_one("SELECT id, outpost_instance() FROM outpost_store", &[]).await?;
             Ok(StoreIdentity { id: row.try_get(0)?, instance: row.try_get(1)? })
         });
         read.await
@@ -198,7 +199,7 @@ impl StoreEngine for PostgresEngine {
 
     async fn register(&self, writer: String) -> Result<(StoreIdentity, BatchPosition), StoreError> {
         let registered = self.commits.run(async |client| {
-            let row = client.query_typed_one("SELECT * FROM outpost_register_3($1)", &[(&writer, Type::TEXT)]).await?;
+            let row = client.query_typed_one("SELECT * FROM outpost_register($1)", &[(&writer, Type::TEXT)]).await?;
             let identity = StoreIdentity { id: row.try_get(0)?, instance: row.try_get(1)? };
             Ok((identity, BatchPosition { generation: row.try_get(2)?, batch: row.try_get(3)? }))
         });
@@ -284,7 +285,7 @@ async fn load(client: &Client, after: &CommitMarker, lookups: &[EntityLookup]) -
         (&keys, Type::BYTEA_ARRAY),
         (&calls, Type::BYTEA_ARRAY),
     ];
-    let rows = client.query_typed("SELECT * FROM outpost_load_3($1, $2, $3, $4, $5, $6, $7, $8)", &parameters).await?;
+    let rows = client.query_typed("SELECT * FROM outpost_load($1, $2, $3, $4, $5, $6, $7, $8)", &parameters).await?;
     let mut loaded = Vec::with_capacity(lookups.len());
     for (lookup, row) in lookups.iter().zip(rows) {
         let mut found = LookupResult::default();

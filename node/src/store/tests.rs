@@ -122,7 +122,7 @@ async fn with_store(test: impl AsyncFnOnce(&Arc<NodeStore>, &WithholdingEngine))
         has_withheld: Notify::new(),
     });
     let node = Arc::new(NodeStore::new(database(Arc::clone(&engine) as _), &Settings::default()));
-    node.connect().await;
+    node.connect().await.unwrap();
     node.set_agreed(node.condition().borrow().identity.clone());
     let me = Incarnation { node: NodeId::parse("n1").unwrap(), generation: 1 };
     tokio::select! {

@@ -1,17 +1,33 @@
--- Initial SQLite schema for the built-in store. See docs/store.md for a description of the tables.
+-- The SQLite schema of the built-in store. The PostgreSQL script describes the tables.
 
-CREATE TABLE IF NOT EXISTS outpost_store (
+CREATE TABLE outpost_store (
     id TEXT NOT NULL,
-    format INTEGER NOT NULL
+    schema_version INTEGER NOT NULL
 ) STRICT;
 
-CREATE TABLE IF NOT EXISTS outpost_writers (
+CREATE TABLE outpost_cluster (
+    id INTEGER PRIMARY KEY,
+    name TEXT NOT NULL,
+    secret_id TEXT NOT NULL,
+    lineage TEXT NOT NULL,
+    cluster TEXT NOT NULL,
+    era INTEGER NOT NULL,
+    is_released INTEGER NOT NULL,
+    heartbeat INTEGER NOT NULL,
+    lease_ms INTEGER NOT NULL,
+    addresses TEXT NOT NULL,
+    takeover_until INTEGER NOT NULL DEFAULT 0,
+    state_index INTEGER NOT NULL,
+    state BLOB NOT NULL
+);
+
+CREATE TABLE outpost_positions (
     writer TEXT PRIMARY KEY,
     generation INTEGER NOT NULL,
     batch INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID;
 
-CREATE TABLE IF NOT EXISTS outpost_entities (
+CREATE TABLE outpost_entities (
     module TEXT NOT NULL,
     hash INTEGER NOT NULL,
     key BLOB NOT NULL,
@@ -23,9 +39,9 @@ CREATE TABLE IF NOT EXISTS outpost_entities (
     due_ms INTEGER,
     PRIMARY KEY (module, hash, key)
 ) STRICT, WITHOUT ROWID;
-CREATE INDEX IF NOT EXISTS outpost_entities_due ON outpost_entities (module, due_ms, hash, key) WHERE due_ms IS NOT NULL;
+CREATE INDEX outpost_entities_due ON outpost_entities (module, due_ms, hash, key) WHERE due_ms IS NOT NULL;
 
-CREATE TABLE IF NOT EXISTS outpost_answers (
+CREATE TABLE outpost_answers (
     module TEXT NOT NULL,
     key BLOB NOT NULL,
     call BLOB NOT NULL,
@@ -33,13 +49,13 @@ CREATE TABLE IF NOT EXISTS outpost_answers (
     response BLOB,
     PRIMARY KEY (module, key, call)
 ) STRICT, WITHOUT ROWID;
-CREATE INDEX IF NOT EXISTS outpost_answers_age ON outpost_answers (at_ms);
+CREATE INDEX outpost_answers_age ON outpost_answers (at_ms);
 
-CREATE TABLE IF NOT EXISTS outpost_outbox (
+CREATE TABLE outpost_outbox (
     module TEXT NOT NULL,
     hash INTEGER NOT NULL,
-    method TEXT NOT NULL,
-    key BLOB NOT NULL,
+    receiver TEXT NOT NULL,
+    stream BLOB NOT NULL,
     number INTEGER NOT NULL,
     nonce INTEGER NOT NULL,
     at_ms INTEGER NOT NULL,
@@ -47,16 +63,77 @@ CREATE TABLE IF NOT EXISTS outpost_outbox (
     trace TEXT NOT NULL,
     attempts BLOB NOT NULL,
     due_ms INTEGER NOT NULL,
-    PRIMARY KEY (module, hash, method, key, number)
+    method TEXT NOT NULL,
+    key BLOB NOT NULL,
+    PRIMARY KEY (module, hash, receiver, stream, number)
 ) STRICT, WITHOUT ROWID;
-CREATE INDEX IF NOT EXISTS outpost_outbox_failed ON outpost_outbox (module, hash) WHERE due_ms <> 0;
+CREATE INDEX outpost_outbox_failed ON outpost_outbox (module, hash) WHERE due_ms <> 0;
 
-CREATE TABLE IF NOT EXISTS outpost_checkpoints (
-    folder TEXT NOT NULL,
+CREATE TABLE outpost_activations (last_block INTEGER NOT NULL) STRICT;
+INSERT INTO outpost_activations VALUES (0);
+
+CREATE TABLE outpost_index_entries (
+    module TEXT NOT NULL,
     name TEXT NOT NULL,
-    part INTEGER NOT NULL,
-    parts INTEGER NOT NULL,
-    written_ms INTEGER NOT NULL,
-    bytes BLOB NOT NULL,
-    PRIMARY KEY (folder, name, part)
-) STRICT;
+    entry BLOB NOT NULL,
+    hash INTEGER NOT NULL,
+    key BLOB NOT NULL,
+    PRIMARY KEY (module, name, entry)
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE outpost_index_ranges (
+    module TEXT NOT NULL,
+    first_hash INTEGER NOT NULL,
+    last_hash INTEGER NOT NULL,
+    name TEXT NOT NULL,
+    definition TEXT NOT NULL,
+    is_complete INTEGER NOT NULL,
+    verified_by TEXT NOT NULL,
+    replaced TEXT NOT NULL,
+    swept_by TEXT NOT NULL,
+    next_hash INTEGER NOT NULL,
+    serial INTEGER NOT NULL,
+    PRIMARY KEY (module, first_hash, name)
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE outpost_indexes (
+    module TEXT NOT NULL,
+    name TEXT NOT NULL,
+    definition TEXT NOT NULL,
+    build BLOB NOT NULL,
+    PRIMARY KEY (module, name)
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE outpost_collections (
+    id BLOB PRIMARY KEY,
+    module TEXT NOT NULL,
+    key BLOB
+) STRICT, WITHOUT ROWID;
+CREATE UNIQUE INDEX outpost_collections_owner ON outpost_collections (module, key) WHERE key IS NOT NULL;
+CREATE INDEX outpost_collections_deleted ON outpost_collections (module, id) WHERE key IS NULL;
+
+CREATE TABLE outpost_collection_rows (
+    id BLOB NOT NULL,
+    name TEXT NOT NULL,
+    entry BLOB NOT NULL,
+    version INTEGER NOT NULL,
+    value TEXT NOT NULL,
+    PRIMARY KEY (id, name, entry)
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE outpost_deletions (
+    module TEXT NOT NULL,
+    prefix BLOB NOT NULL,
+    id INTEGER NOT NULL,
+    state TEXT NOT NULL,
+    requested_ms INTEGER NOT NULL,
+    revision INTEGER NOT NULL UNIQUE,
+    PRIMARY KEY (module, prefix)
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE outpost_deletion_ranges (
+    id INTEGER NOT NULL,
+    first_hash INTEGER NOT NULL,
+    last_hash INTEGER NOT NULL,
+    PRIMARY KEY (id, first_hash, last_hash)
+) STRICT, WITHOUT ROWID;

@@ -14,9 +14,9 @@ use crate::store::{
     entry::{EntryId, OutboxEntry, OutboxReport},
 };
 
-static COMMIT: LazyLock<String> = LazyLock::new(|| select_from("outpost_commit_5", 61));
+static COMMIT: LazyLock<String> = LazyLock::new(|| select_from("outpost_commit", 61));
 /// A cheaper function for batches that only write entity rows. It takes the first arguments of the other one.
-static COMMIT_ROWS: LazyLock<String> = LazyLock::new(|| select_from("outpost_commit_rows_7", 18));
+static COMMIT_ROWS: LazyLock<String> = LazyLock::new(|| select_from("outpost_commit_rows", 18));
 
 fn select_from(function: &str, parameter_count: usize) -> String {
     let parameters: Vec<String> = (1..=parameter_count).map(|number| format!("${number}")).collect();

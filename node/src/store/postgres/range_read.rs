@@ -11,9 +11,9 @@ use crate::store::{
     range_read::{MAX_PAGE_BYTES, RangePage, RangeRead, RangeRow, RangeSource},
 };
 
-const READ: &str = "SELECT * FROM outpost_read_4($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)";
-const READ_ROWS: &str = "SELECT * FROM outpost_read_rows_9($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)";
-const COUNT: &str = "SELECT * FROM outpost_count_8($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)";
+const READ: &str = "SELECT * FROM outpost_read($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)";
+const READ_ROWS: &str = "SELECT * FROM outpost_read_rows($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)";
+const COUNT: &str = "SELECT * FROM outpost_count($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)";
 
 pub(super) async fn run(client: &Client, after: &CommitMarker, read: &RangeRead) -> Result<RangePage, Error> {
     let mut definition = None;

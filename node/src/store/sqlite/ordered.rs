@@ -75,7 +75,7 @@ macro_rules! index_page {
     };
 }
 
-/// See `outpost_read_rows_9`, which does the same on PostgreSQL.
+/// See `outpost_read_rows`, which does the same on PostgreSQL.
 macro_rules! row_index_page {
     ($direction:literal) => {
         concat!(

@@ -135,10 +135,10 @@ async fn node_that_cannot_commit_is_not_ready_and_shows_the_latest_cause() {
     let setup = setup.set_on("n2", "store.url", &url);
     let (mut cluster, ..) = start(setup, PLAIN, DURABLE).await;
     let grants = "CREATE ROLE reader LOGIN; GRANT ALL ON ALL TABLES IN SCHEMA public TO reader; \
-                  REVOKE EXECUTE ON FUNCTION outpost_commit_5 FROM PUBLIC";
+                  REVOKE EXECUTE ON FUNCTION outpost_commit FROM PUBLIC";
     server.sql(grants).await;
     cluster.add("n2").await;
-    status_line(&cluster, "permission denied for function outpost_commit_5").await;
+    status_line(&cluster, "permission denied for function outpost_commit").await;
     let is_unready = |view: &Cluster| {
         view.nodes.iter().any(|node| node.name == "n2" && node.state == "unready").then_some(()).ok_or_else(String::new)
     };

@@ -2,7 +2,10 @@
 
 use std::process::Output;
 
-use outpost::fence::Dialect;
+use outpost::{
+    ConfigSources, StartError,
+    testing::{MIGRATIONS, Migration, postgres_script},
+};
 use outpost_tests::post::{
     self,
     v1::{Batch, SinkHandle, SourceHandle},
@@ -12,7 +15,26 @@ use tokio_postgres::{Client, NoTls};
 
 use super::*;
 
-on_both_engines!(node_serves_on_a_newer_schema);
+on_both_engines!(node_serves_on_a_newer_schema, node_refuses_a_database_of_0_2_and_changes_nothing);
+
+const CREATE: &str = "CREATE TABLE steps (id serial, number bigint); INSERT INTO steps (number) VALUES (1);";
+const SECOND: &str = "INSERT INTO steps (number) VALUES (2);";
+const THIRD: &str = "INSERT INTO steps (number) VALUES (3);";
+
+/// Returns the script of a future release, which has these additional migrations.
+fn future_script(scripts: &[&'static str]) -> String {
+    let mut migrations = MIGRATIONS.to_vec();
+    for &postgres in scripts {
+        migrations.push(Migration { sqlite: "", postgres });
+    }
+    postgres_script(&migrations)
+}
+
+/// Returns the number of additional migrations that the store has recorded, and the rows that they have inserted.
+async fn applied(server: &Postgres) -> Vec<String> {
+    let steps = "SELECT array_agg(number ORDER BY id) FROM steps";
+    server.sql(&format!("SELECT schema_version - {}, ({steps}) FROM outpost_store", MIGRATIONS.len())).await
+}
 
 async fn store_schema(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_node"));
@@ -85,22 +107,25 @@ async fn concurrent_sessions_apply_each_migration_once() {
     let Some(server) = Postgres::with("fsync = off\ndefault_transaction_isolation = serializable").await else {
         return;
     };
-    let script = script(&["--grant", "admin"]).await;
     let sessions = join_all((0..8).map(|_| session(&server))).await;
-    // Hold the first session's transaction open, so that all of the others are certain to race with it.
-    sessions[0].batch_execute(script.strip_suffix("COMMIT;\n").unwrap()).await.unwrap();
-    let first = async {
-        until("the other sessions to wait", async || {
-            let waiting = server.sql("SELECT count(*) FROM pg_locks WHERE NOT granted").await;
-            if waiting == ["7"] { Ok(()) } else { Err(format!("{waiting:?}")) }
-        })
-        .await;
-        sessions[0].batch_execute("COMMIT").await.unwrap();
-    };
-    let (others, ()) = tokio::join!(join_all(sessions[1..].iter().map(|it| it.batch_execute(&script))), first);
-    for result in others {
-        result.unwrap();
+    let upgrade = format!("BEGIN; {}COMMIT;\n", future_script(&[CREATE, SECOND]));
+    for script in [script(&["--grant", "admin"]).await, upgrade] {
+        // Hold the first session's transaction open, so that all of the others are certain to race with it.
+        sessions[0].batch_execute(script.strip_suffix("COMMIT;\n").unwrap()).await.unwrap();
+        let first = async {
+            until("the other sessions to wait", async || {
+                let waiting = server.sql("SELECT count(*) FROM pg_locks WHERE NOT granted").await;
+                if waiting == ["7"] { Ok(()) } else { Err(format!("{waiting:?}")) }
+            })
+            .await;
+            sessions[0].batch_execute("COMMIT").await.unwrap();
+        };
+        let (others, ()) = tokio::join!(join_all(sessions[1..].iter().map(|it| it.batch_execute(&script))), first);
+        for result in others {
+            result.unwrap();
+        }
     }
+    assert_eq!(applied(&server).await, ["2|{1,2}"]);
     let rows = "SELECT (SELECT count(*) FROM outpost_store), (SELECT count(*) FROM outpost_activations)";
     assert_eq!(server.sql(rows).await, ["1|1"]);
 }
@@ -111,7 +136,7 @@ async fn commit_functions_agree_on_fences_positions_and_instances() {
     let Some(server) = Postgres::start().await else { return };
     let client = session(&server).await;
     client.batch_execute(&script(&[]).await).await.unwrap();
-    for (function, unused_arguments) in [("outpost_commit_rows_7", 0), ("outpost_commit_5", 43)] {
+    for (function, unused_arguments) in [("outpost_commit_rows", 0), ("outpost_commit", 43)] {
         let reset = "TRUNCATE outpost_entities, outpost_positions, outpost_fence; \
                      INSERT INTO outpost_positions VALUES ('writer', 1, 10); \
                      INSERT INTO outpost_fence VALUES ('ours', 'm', 'c', 2, 'n1'), ('taken', 'm', 'c', 3, 'n2')";
@@ -129,7 +154,7 @@ async fn commit_functions_agree_on_fences_positions_and_instances() {
                 Err(error) => error.code().unwrap().code().to_owned(),
             }
         };
-        let own = "outpost_instance_3()";
+        let own = "outpost_instance()";
         assert_eq!(commit(own, 10, 11).await, "held [2]", "{function}");
         assert_eq!(commit(own, 11, 13).await, "held [2]", "{function}");
         assert_eq!(commit(own, 11, 12).await, "OP001", "{function} accepted a batch that arrived late");
@@ -142,37 +167,85 @@ async fn commit_functions_agree_on_fences_positions_and_instances() {
 
 #[tokio::test]
 async fn migration_neither_waits_for_writers_nor_blocks_them() {
-    const VERSION_2: [&str; 3] = [
-        include_str!("../../../../node/src/store/migrations/001-postgres.sql"),
-        include_str!("../../../../node/src/store/migrations/002-postgres.sql"),
-        "INSERT INTO outpost_store VALUES ('old', 2)",
-    ];
     fn writes(name: &str) -> String {
         format!(
-            "INSERT INTO outpost_writers VALUES ('{name}', 1, 1); \
+            "INSERT INTO outpost_positions VALUES ('{name}', 1, 1); \
              INSERT INTO outpost_fence VALUES ('{name}', '{name}', '', 1, ''); \
              INSERT INTO outpost_entities VALUES ('{name}', 0, '', 1, '0', 0, '', 0); \
              INSERT INTO outpost_answers VALUES ('{name}', '', '', 0); \
-             INSERT INTO outpost_outbox VALUES ('{name}', 0, '', '', 1, 1, 0, '', '', '', 0)"
+             INSERT INTO outpost_outbox VALUES ('{name}', 0, '', '', 1, 1, 0, '', '', '', 0, '', '')"
         )
     }
     let Some(server) = Postgres::start().await else { return };
     let writer = session(&server).await;
-    for statements in VERSION_2.into_iter().chain([Dialect::Postgres.table()]) {
-        writer.batch_execute(statements).await.unwrap();
-    }
+    writer.batch_execute(&script(&[]).await).await.unwrap();
     writer.batch_execute(&format!("BEGIN; {}", writes("before"))).await.unwrap();
 
     // The migration keeps its locks until its transaction ends, so any conflict makes one of the sessions time out.
     let migrator = session(&server).await;
-    migrator.batch_execute(script(&[]).await.strip_suffix("COMMIT;\n").unwrap()).await.unwrap();
+    migrator.batch_execute(&format!("BEGIN; {}", future_script(&[CREATE]))).await.unwrap();
     server.sql(&format!("SET lock_timeout = '1s'; SELECT FROM outpost_store; {}", writes("during"))).await;
-    migrator.batch_execute("ROLLBACK").await.unwrap();
+    migrator.batch_execute("COMMIT").await.unwrap();
 
     let (_cluster, counters, _) = start(nodes(1).set("store.url", &server.url()), PLAIN, DURABLE).await;
     counters.add(add("ada", 1)).await.unwrap();
-    assert_eq!(server.sql("SELECT id FROM outpost_store WHERE format > 2").await, ["old"]);
+    assert_eq!(applied(&server).await, ["1|{1}"]);
     writer.batch_execute("COMMIT").await.unwrap();
+}
+
+#[tokio::test]
+async fn missing_migrations_are_applied_in_order_or_not_at_all() {
+    let Some(server) = Postgres::start().await else { return };
+    let client = session(&server).await;
+    client.batch_execute(&future_script(&[CREATE])).await.unwrap();
+
+    client.batch_execute(&future_script(&[CREATE, SECOND, "INSERT INTO missing VALUES (3);"])).await.unwrap_err();
+    assert_eq!(applied(&server).await, ["1|{1}"]);
+
+    client.batch_execute(&future_script(&[CREATE, SECOND, THIRD])).await.unwrap();
+    client.batch_execute(&future_script(&[CREATE, SECOND])).await.unwrap();
+    assert_eq!(applied(&server).await, ["3|{1,2,3}"]);
+}
+
+/// Returns the schema and contents of the database.
+async fn contents(engine: &Engine) -> Vec<String> {
+    match engine {
+        Engine::Postgres(server) => vec![server.dump()],
+        Engine::Sqlite(_) => {
+            [engine.sql("SELECT sql FROM sqlite_schema").await, engine.sql("SELECT * FROM outpost_store").await]
+                .concat()
+        }
+    }
+}
+
+async fn node_refuses_a_database_of_0_2_and_changes_nothing(engine: Engine) {
+    const MARKER: &str = "CREATE TABLE outpost_store (id text NOT NULL, format bigint NOT NULL); \
+                          INSERT INTO outpost_store VALUES ('old', 9)";
+    match &engine {
+        Engine::Postgres(server) => session(server).await.batch_execute(MARKER).await.unwrap(),
+        Engine::Sqlite(_) => drop(engine.sql(MARKER).await),
+    }
+    let before = contents(&engine).await;
+
+    let plain = ConfigSources::on_free_ports().set("store.url", &engine.url());
+    let mut configurations = vec![plain.clone()];
+    if let Engine::Postgres(server) = &engine {
+        // A diskless node looks for its cluster record first.
+        configurations.push(plain.set("cluster.secret", "c81e4b07d9a3f6520b7e8d14a6c9f350"));
+        let error = session(server).await.batch_execute(&script(&[]).await).await.unwrap_err();
+        assert!(error.as_db_error().unwrap().message().contains("created by Outpost 0.2"), "{error:?}");
+    }
+    for sources in configurations {
+        let error = post::app(&Arc::default()).start(&sources).await.expect_err("the node should not start");
+        let message = error.to_string();
+        assert!(matches!(error, StartError::Store(_)), "{message}");
+        for part in
+            ["created by Outpost 0.2", "`outpost entity export ", "an empty database", "`outpost entity import "]
+        {
+            assert!(message.contains(part), "{message}");
+        }
+    }
+    assert_eq!(contents(&engine).await, before);
 }
 
 /// Rolling back an application leaves its migrations in place.
@@ -180,7 +253,7 @@ async fn node_serves_on_a_newer_schema(engine: Engine) {
     let (mut cluster, counters, _) = start(engine.nodes(1), PLAIN, DURABLE).await;
     counters.add(add("ada", 1)).await.unwrap();
     cluster.stop("n1").await;
-    let mut migration = "UPDATE outpost_store SET format = 1000".to_owned();
+    let mut migration = "UPDATE outpost_store SET schema_version = 1000".to_owned();
     let for_queries = ["index_entries", "index_ranges", "indexes", "collections", "collection_rows", "deletions"];
     let tables = ["store", "fence", "positions", "activations", "entities", "answers", "outbox"];
     for table in tables.into_iter().chain(for_queries) {
@@ -194,5 +267,5 @@ async fn node_serves_on_a_newer_schema(engine: Engine) {
     assert_eq!(counters.add_once(with_id(add("ada", 1), "call")).await.unwrap().get_ref().value, 1);
     counters.add(add("bob", 5)).await.unwrap();
     assert_eq!(engine.sql("SELECT state FROM outpost_entities ORDER BY state").await, ["2", "5"]);
-    assert_eq!(engine.sql("SELECT format FROM outpost_store").await, ["1000"]);
+    assert_eq!(engine.sql("SELECT schema_version FROM outpost_store").await, ["1000"]);
 }

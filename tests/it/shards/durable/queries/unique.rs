@@ -140,5 +140,5 @@ async fn claim_survives_a_lost_response_and_waits_for_other_sessions_outside_its
 /// Returns a statement that claims an email address as another node would.
 fn claim(email: &str) -> String {
     let entry = format!("'\\x31'::bytea || '{email}'::bytea || '\\x00'::bytea");
-    format!("SELECT outpost_claim_4('cards', 0, 'stranger', ARRAY['email'], ARRAY[{entry}])")
+    format!("SELECT outpost_claim('cards', 0, 'stranger', ARRAY['email'], ARRAY[{entry}])")
 }

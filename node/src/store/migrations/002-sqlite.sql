@@ -1,7 +1,0 @@
--- Orders the outbox by stream (a sender and receiver key pair) instead of by method and sender key. Existing entries
--- keep their primary key, which preserves their order relative to other entries written before this migration.
-ALTER TABLE outpost_outbox RENAME COLUMN method TO receiver;
-ALTER TABLE outpost_outbox RENAME COLUMN key TO stream;
-ALTER TABLE outpost_outbox ADD COLUMN method TEXT NOT NULL DEFAULT '';
-ALTER TABLE outpost_outbox ADD COLUMN key BLOB NOT NULL DEFAULT x'';
-UPDATE outpost_outbox SET method = receiver, key = stream;

@@ -1,1 +1,0 @@
--- Replies only need a new function in PostgreSQL.

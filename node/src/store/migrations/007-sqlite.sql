@@ -1,1 +1,0 @@
--- Only the commit functions in PostgreSQL have changed.

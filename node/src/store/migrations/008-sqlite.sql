@@ -1,1 +1,0 @@
--- This migration only adds a function to PostgreSQL.
