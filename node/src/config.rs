@@ -16,6 +16,7 @@ mod check;
 mod external_and_pool;
 mod layers;
 pub(crate) mod platform;
+mod reader;
 mod secret;
 pub(crate) mod seed;
 mod units;
@@ -42,7 +43,7 @@ const CLUSTER_PORT: u16 = 7002;
 
 /// All node settings. The keys and their defaults are documented in `docs/configuration.md`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct Settings {
     /// `[node]`
     pub(crate) node: NodeSettings,
@@ -78,7 +79,7 @@ pub(crate) struct Settings {
 
 /// Process-level settings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct NodeSettings {
     /// Name of the node. Must be unique within the cluster, and stable across restarts unless the node is diskless.
     pub(crate) name: NodeId,
@@ -101,7 +102,7 @@ pub(crate) struct NodeSettings {
 ///
 /// A node without seeds forms a single-node cluster, which other nodes can join later.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct ClusterSettings {
     /// Name of the cluster. A node only joins a cluster with the same name. Defaults to the application name if empty.
     pub(crate) name: String,
@@ -212,7 +213,7 @@ impl ClusterSettings {
 ///
 /// Per-module budgets are configured in the module's registration or in the placement.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct SupervisionSettings {
     /// How long a method or task can block a shared thread without yielding before it is reported as a stall.
     pub(crate) stall_threshold: HumanDuration,
@@ -244,7 +245,7 @@ impl Default for SupervisionSettings {
 /// The files are reloaded when they change. Setting a certificate enables mutual TLS, which means that other nodes and
 /// operators must present certificates as well.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct TrustSettings {
     /// Path to the node's PEM-encoded certificate chain, issued for `spiffe://DOMAIN/outpost/CLUSTER/node/NAME`.
     pub(crate) certificate: Option<PathBuf>,
@@ -276,7 +277,7 @@ pub(crate) enum PlaintextGossip {
 
 /// Settings for the client-facing listener.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct IngressSettings {
     /// Address to listen on for clients.
     pub(crate) listen: ListenAddr,
@@ -347,7 +348,7 @@ pub(crate) struct IngressSettings {
 
 /// Settings for authenticating and authorizing callers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct AuthSettings {
     /// Path to a policy file that defines which clients and modules can call which methods. The file is reloaded when
     /// it changes.
@@ -371,6 +372,7 @@ pub(crate) enum AuthMode {
 
 /// Settings for verifying JSON Web Tokens.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(crate) struct JwtSettings {
     /// Path or URL of a JWK Set containing the issuer's keys. If empty, the URL is discovered from the issuer.
     #[serde(default)]
@@ -438,6 +440,7 @@ fn default_leeway() -> HumanDuration {
 
 /// TLS settings for the ingress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(crate) struct TlsSettings {
     /// Path to the PEM-encoded certificate chain.
     pub(crate) certificate: PathBuf,
@@ -466,7 +469,7 @@ pub(crate) enum ClientCertificates {
 
 /// Settings for the admin listener, which must use a loopback address unless the node has a certificate.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct AdminSettings {
     /// Whether to serve the admin API.
     pub(crate) enabled: bool,
@@ -479,7 +482,7 @@ pub(crate) struct AdminSettings {
 
 /// Settings for liveness and readiness probes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct HealthSettings {
     /// Address to serve `/livez` and `/readyz` on, over plain HTTP. If unset, the probes are disabled.
     pub(crate) listen: Option<ListenAddr>,
@@ -495,7 +498,7 @@ impl Default for HealthSettings {
 
 /// Settings for the Prometheus endpoint.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct MetricsSettings {
     /// Address to serve `/metrics` on, over plain HTTP. If unset, the endpoint is disabled.
     pub(crate) listen: Option<ListenAddr>,
@@ -506,7 +509,7 @@ pub(crate) struct MetricsSettings {
 
 /// Settings for the database that stores durable state and checkpoints.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct StoreSettings {
     /// Database URL, which may include a password. Use `postgres://USER@HOST/DATABASE`, or `sqlite:PATH` if all nodes
     /// run on one machine. Defaults to `store.db` in the node's data directory if empty.
@@ -536,7 +539,7 @@ impl Default for StoreSettings {
 
 /// Settings for delivering events, one-way calls, reminders and jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct DeliverySettings {
     /// Number of attempts after which a delivery is dead-lettered. With backoff, 20 attempts take about an hour.
     pub(crate) max_attempts: u32,
@@ -554,7 +557,7 @@ impl Default for DeliverySettings {
 
 /// Settings for module checkpoints.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct CheckpointSettings {
     /// URL of an object store that is reachable from every node, such as `s3://bucket/prefix`, or
     /// `file:///var/lib/shop/checkpoints` on a shared file system. If empty, checkpoints are written to the node's
@@ -566,7 +569,7 @@ pub(crate) struct CheckpointSettings {
 
 /// Logging settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct LogSettings {
     /// Log level or per-target filter, such as `info` or `warn,shop=debug`.
     pub(crate) filter: String,
@@ -828,7 +831,7 @@ impl Configuration {
         // them as unknown keys.
         let module_tables = tree.remove("modules");
         let resource_tables = tree.remove("resources");
-        let settings = match read_leniently(tree, "", &layers, read::<Settings>) {
+        let settings = match read_leniently(tree, "", &layers, reader::read_settings) {
             Ok(read) => {
                 // Include the sections that were removed above, so that they can be suggested too.
                 let mut known = read.effective.clone();
@@ -962,6 +965,11 @@ pub(crate) struct DeserializeError {
 }
 
 impl DeserializeError {
+    /// Returns `true` if the value is rightly an array, but has an invalid element.
+    fn is_in_array(&self) -> bool {
+        matches!(self.value, Some(Value::Array(_))) && !self.problem.starts_with("invalid type: sequence")
+    }
+
     /// Removes the offending value from the error.
     ///
     /// Module configuration can contain secrets, and serde includes the value in its error messages.
@@ -978,7 +986,7 @@ impl DeserializeError {
         if self.problem.contains("expected a sequence") {
             self.problem = self.problem.replace("expected a sequence", "expected a list, such as `[\"...\"]`");
         } else if self.problem.contains("expected struct ") {
-            let defaults = read::<Settings>(Table::new()).map(|read| read.effective).unwrap_or_default();
+            let defaults = reader::read_settings(Table::new()).map(|read| read.effective).unwrap_or_default();
             let prefix = format!("{}.", self.key);
             self.problem = match flatten(&defaults).into_iter().find(|(key, _)| key.starts_with(&prefix)) {
                 Some((key, _)) => format!("`{}` is a section; set one of its keys, such as `{key}`", self.key),
@@ -1005,12 +1013,13 @@ fn read_leniently<T>(
     // This terminates because each retry converts one more value to a string.
     loop {
         match read(table.clone()) {
-            Err(fault) if layers.as_text(prefix, &fault.key, &mut table) => {}
+            Err(fault) if !fault.is_in_array() && layers.as_text(prefix, &fault.key, &mut table) => {}
             read => return read,
         }
     }
 }
 
+/// Deserializes one of the application's types, which cannot be expected to reject unknown keys itself.
 fn read<T: Serialize + DeserializeOwned>(table: Table) -> Result<Deserialized<T>, DeserializeError> {
     let mut unknown = Vec::new();
     let mut track = serde_path_to_error::Track::new();

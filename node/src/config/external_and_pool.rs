@@ -29,7 +29,7 @@ pub(crate) fn parse_external_address(text: &str) -> Result<Address, BoxError> {
 
 /// Settings for connecting to an external module. The files are reloaded when they change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct ExternalSettings {
     /// Address of the external service, used if the placement does not specify one.
     pub(crate) address: Option<String>,
@@ -51,7 +51,7 @@ pub(crate) struct ExternalSettings {
 
 /// Autoscaling hooks for a pool. The cluster leader calls them with the desired number of hosts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct PoolSettings {
     /// Command to run, followed by its arguments. `{hosts}` in an argument is replaced with the desired number of
     /// hosts.
