@@ -8,7 +8,7 @@ ARG RUST_VERSION=1.95
 
 FROM rust:${RUST_VERSION}-bookworm AS build
 # The package to build, which must have a binary of the same name, and the Cargo features to enable (for example,
-# `--build-arg FEATURES=outpost/s3`).
+# `--build-arg FEATURES=outpost/dns`).
 ARG APP=shop
 ARG FEATURES=
 # Target architecture: amd64 or arm64.
@@ -38,7 +38,7 @@ USER 65532:65532
 ENTRYPOINT ["/outpost"]
 
 # The application image. This stage comes last so that it is the default target. The CA bundle is needed by modules that
-# make outbound TLS connections, and for storing checkpoints in an object store (the `s3` feature).
+# make outbound TLS connections.
 FROM scratch AS app
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --from=build --chown=65532:65532 /out/data /var/lib/outpost

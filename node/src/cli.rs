@@ -42,8 +42,6 @@ mod exit {
     pub(crate) const DISCONNECTED: u8 = 5;
     /// A module blocked its thread for longer than `supervision.stuck_threshold`.
     pub(crate) const STUCK: u8 = 6;
-    /// The node shut down on request, but failed to save some state.
-    pub(crate) const STATE_LOST: u8 = 7;
     /// Base exit code for termination by a signal. The signal number is added to it, following the shell convention.
     pub(crate) const SIGNAL: u8 = 128;
 }
@@ -398,15 +396,6 @@ async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCo
             return Ok(signal_exit_code(code));
         }
     };
-    if stopped.states_lost > 0 {
-        tracing::error!(
-            stopped.states_lost,
-            stopped.calls_cancelled,
-            stopped.tasks_aborted,
-            "stopped, but failed to save some state"
-        );
-        return Ok(ExitCode::from(exit::STATE_LOST));
-    }
     if stopped.calls_cancelled > 0 || stopped.tasks_aborted > 0 {
         tracing::warn!(
             stopped.calls_cancelled,

@@ -67,8 +67,6 @@ pub(crate) struct Settings {
     pub(crate) store: StoreSettings,
     /// `[delivery]`
     pub(crate) delivery: DeliverySettings,
-    /// `[checkpoints]`
-    pub(crate) checkpoints: CheckpointSettings,
     /// `[external.MODULE]`
     pub(crate) external: BTreeMap<String, ExternalSettings>,
     /// `[pools.MODULE]`
@@ -91,7 +89,7 @@ pub(crate) struct NodeSettings {
     pub(crate) worker_threads: usize,
     /// Timeout for a single run of a module's factory.
     pub(crate) start_timeout: HumanDuration,
-    /// Maximum number of shards per module that can load a checkpoint or run `on_activate` hooks concurrently.
+    /// Maximum number of shards per module that can run `on_activate` hooks concurrently.
     pub(crate) max_concurrent_activations: u16,
     /// How long to wait for in-flight calls during a graceful shutdown. Up to half of this time is spent handing
     /// modules over to other nodes.
@@ -156,7 +154,7 @@ pub(crate) struct ClusterSettings {
     /// How long a module's gate can stay closed while its state is transferred. If the transfer takes longer, the move
     /// is aborted. Calls that are queued for longer than `max_call_wait` fail.
     pub(crate) handover_timeout: HumanDuration,
-    /// Maximum size of a module's state in a move or a checkpoint.
+    /// Maximum size of a module's state in a move.
     pub(crate) max_state_size: ByteSize,
     /// Maximum number of queued calls per module.
     pub(crate) max_waiting_calls: usize,
@@ -507,7 +505,7 @@ pub(crate) struct MetricsSettings {
     pub(crate) allow_plaintext: bool,
 }
 
-/// Settings for the database that stores durable state and checkpoints.
+/// Settings for the database that stores durable state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct StoreSettings {
@@ -555,18 +553,6 @@ impl Default for DeliverySettings {
     }
 }
 
-/// Settings for module checkpoints.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(crate) struct CheckpointSettings {
-    /// URL of an object store that is reachable from every node, such as `s3://bucket/prefix`, or
-    /// `file:///var/lib/shop/checkpoints` on a shared file system. If empty, checkpoints are written to the node's
-    /// store.
-    pub(crate) url: String,
-    /// Timeout for each request to the checkpoint store, and for a module to write or read a checkpoint.
-    pub(crate) timeout: HumanDuration,
-}
-
 /// Logging settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -585,12 +571,6 @@ pub(crate) enum LogFormat {
     Text,
     /// One JSON object per line.
     Json,
-}
-
-impl Default for CheckpointSettings {
-    fn default() -> Self {
-        Self { url: String::new(), timeout: HumanDuration::seconds(30) }
-    }
 }
 
 impl Default for NodeSettings {

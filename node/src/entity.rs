@@ -7,7 +7,7 @@
 //! ```
 //!
 //! An entity is just an entry in its shard's table, and has no task, mailbox or timer of its own. The table is
-//! registered as the shard's state, so moves, splits and checkpoints handle it like any other module state.
+//! registered as the shard's state, so moves and splits handle it like any other module state.
 //!
 //! A durable entity's commit also writes its index entries and collection rows. Queries read those from the store, and
 //! never touch the table.

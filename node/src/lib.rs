@@ -105,8 +105,6 @@
 //! | `otlp` | Enables exporting traces to an OpenTelemetry collector | Yes |
 //! | `kubernetes` | Enables node discovery using EndpointSlices, and pools that scale a Deployment | No |
 //! | `kubernetes-client` | Like `kubernetes`, but lets the application select the `k8s-openapi` version | No |
-//! | `object-store` | Enables storing checkpoints in a shared directory | No |
-//! | `s3` | Enables storing checkpoints in S3 | No |
 //! | `dns` | Enables resolving external modules through SRV records or a specific name server | No |
 //!
 //! A node doesn't start if its configuration requires a feature that is disabled, and the error names the feature.

@@ -218,7 +218,7 @@ pub(crate) struct NotReadyReason {
 pub(crate) struct ModuleHealth {
     /// Observed symptoms, ordered from most to least severe.
     pub(crate) symptoms: Vec<Symptom>,
-    /// The types of problem that the module currently has, such as `checkpoint`.
+    /// The types of problem that the module currently has, such as `backlog`.
     pub(crate) problems: Vec<String>,
     /// Whether the module is waiting to be restarted.
     pub(crate) down: bool,

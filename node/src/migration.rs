@@ -11,13 +11,11 @@
 //! move has progressed, no matter which node crashes. The module's state and the final release are sent directly from
 //! the source to the target (see the `transfer` module).
 
-pub(crate) mod checkpoint;
 pub(crate) mod driver;
 mod error;
 mod state_check;
 pub(crate) mod transfer;
 
-pub(crate) use checkpoint::{CheckpointStore, Checkpoints};
 pub(crate) use driver::{DriverCommand, DriverDeps, ModuleDriver, ModuleRuntime};
 pub(crate) use outpost_placement::destination::LocalityPreference;
 pub(crate) use state_check::StateCheck;

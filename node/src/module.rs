@@ -14,7 +14,6 @@ pub(crate) mod error;
 mod broadcast;
 mod budget;
 mod builder_call;
-mod checkpoint_requests;
 mod context;
 pub(crate) mod data;
 mod direct_access;
@@ -35,10 +34,9 @@ mod state_factory;
 mod tasks;
 mod web;
 
-use std::{any::TypeId, sync::Arc, time::Duration};
+use std::{any::TypeId, sync::Arc};
 
 use outpost_placement::{HostingKind, ReplicaCount};
-use outpost_proto::options;
 
 use crate::{call::handle::Handle, context::web::mount::Mount};
 pub use broadcast::{Broadcast, Subscription};
@@ -270,8 +268,7 @@ impl Module {
     /// crashes.
     ///
     /// If the factory takes [`State`](crate::State) or [`Entities`](crate::Entities), the class must be one that
-    /// transfers state during a move. Conversely, [`StateClass::Checkpointed`] requires the factory to take one of
-    /// them. The application fails to start if either condition is violated.
+    /// transfers state during a move. Otherwise, the application fails to start.
     #[must_use]
     pub fn state(self, class: StateClass) -> Self {
         self.declare_state(class, format!(".state(StateClass::{class:?})"))
@@ -400,7 +397,6 @@ impl Module {
         match self.state {
             Some(StateClass::None) => outpost_placement::StateClass::None,
             Some(StateClass::Ephemeral) => outpost_placement::StateClass::Ephemeral,
-            Some(StateClass::Checkpointed { .. }) => outpost_placement::StateClass::Checkpointed,
             Some(StateClass::Durable) => outpost_placement::StateClass::Durable,
             Some(StateClass::Fixed) => outpost_placement::StateClass::Fixed,
             // An exclusive module that declares no class may still hold state in memory, so it is not safe to move.
@@ -427,13 +423,6 @@ impl Module {
     /// Returns `true` if the module writes to the transactional outbox.
     pub(crate) fn has_outbox(&self) -> bool {
         self.sends || !self.events.is_empty()
-    }
-
-    fn has_subscribers(&self) -> bool {
-        self.services.iter().any(|service| {
-            let subscriptions = self.descriptors_of(service).and_then(|set| options::subscriptions(set, service).ok());
-            subscriptions.is_some_and(|subscriptions| !subscriptions.is_empty())
-        })
     }
 
     /// Checks that the declared options are consistent with each other and with the factory's state parameter. Returns
@@ -481,11 +470,6 @@ impl Module {
                  `.durable()`, use a `DurableMap`, or take a `JobQueue` instead";
             option_errors.push(("state", problem.to_owned()));
         }
-        if self.class() == outpost_placement::StateClass::Checkpointed && self.has_subscribers() {
-            let problem = "a checkpointed module cannot subscribe to events, because a crash would lose events that it already \
-                 acknowledged; make the module durable instead";
-            option_errors.push(("state", problem.to_owned()));
-        }
         if parameter == Some(StateParameter::Durable) && self.sharding.is_some() {
             option_errors.push((
                 "sharded",
@@ -493,14 +477,6 @@ impl Module {
             ));
         }
         option_errors
-    }
-
-    /// Returns the checkpoint interval, or zero if the module is not checkpointed.
-    pub(crate) fn checkpoint_every(&self) -> Duration {
-        match self.state {
-            Some(StateClass::Checkpointed { every }) => every,
-            _ => Duration::ZERO,
-        }
     }
 }
 

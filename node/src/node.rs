@@ -97,7 +97,7 @@ pub struct Node {
 /// Minimum time that module tasks are given to exit, even if draining calls used up the entire stop timeout.
 const MIN_TASK_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// A summary of the work that was cancelled and the state that was lost during [`Node::stop`].
+/// A summary of the work that was cancelled during [`Node::stop`].
 ///
 /// After a clean shutdown, all counts are zero, which is also the default value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -106,8 +106,6 @@ pub struct StopReport {
     pub calls_cancelled: usize,
     /// Number of module tasks that were still running at the deadline.
     pub tasks_aborted: usize,
-    /// Number of modules and shards whose state could not be saved. Each one is identified in the log.
-    pub states_lost: usize,
 }
 
 /// Error returned by [`Node::handle`] when no module provides the requested service.
@@ -244,7 +242,6 @@ impl Node {
     pub async fn stop(mut self) -> StopReport {
         let deadline = Instant::now() + self.settings.node.stop_timeout.get();
         // The counter covers the node's whole lifetime, but the report should only include losses during shutdown.
-        let lost_before = self.info.losses();
         self.info.stopping.set(()).ok();
         self.phase.send_replace(NodePhase::Stopping);
         // The empty service name stands for the server as a whole in the gRPC health protocol.
@@ -313,6 +310,6 @@ impl Node {
         if let Some(traces) = self.traces {
             traces.finish().await;
         }
-        StopReport { calls_cancelled, tasks_aborted, states_lost: self.info.losses() - lost_before }
+        StopReport { calls_cancelled, tasks_aborted }
     }
 }

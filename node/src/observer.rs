@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use outpost_placement::{assignment::Hosting, state::State};
 use outpost_proto::id::Incarnation;
 use tokio::sync::watch;
@@ -16,12 +15,6 @@ use crate::{
     server::{ClusterHandle, admin},
     store::{node_store::NodeStore, simulated::is_in_sync},
 };
-
-/// Extracts the module state from a checkpoint. Returns `None` if the checkpoint is incomplete.
-#[must_use]
-pub fn state_of(checkpoint: Bytes) -> Option<Bytes> {
-    crate::migration::checkpoint::state_of(checkpoint)
-}
 
 /// A handle for inspecting a node's internal state during a simulation.
 #[derive(Debug, Clone)]

@@ -1,4 +1,4 @@
-//! Serialization of module state for moves, checkpoints and the store.
+//! Serialization of module state for moves and the store.
 //!
 //! State must remain readable by both newer and older versions of the program.
 

@@ -22,7 +22,6 @@
 )]
 
 pub(crate) mod batch;
-pub(crate) mod checkpoints;
 pub(crate) mod cluster_record;
 mod collections;
 mod committer;

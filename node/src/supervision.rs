@@ -3,7 +3,7 @@
 //! ```text
 //! tasks, health check, panics, factory ─▶ supervisor ─▶ escalation (pure): task, module, other node, not ready
 //! thread samples ─▶ stalls (pure) ──────────┤   ├─▶ history (pure): past incidents; events, `outpost module tree`
-//! stores, checkpoints ──────────────────────┘   └─▶ problems (pure): active problems; gossip, `outpost status`, metrics
+//! stores ───────────────────────────────────┘   └─▶ problems (pure): active problems; gossip, `outpost status`, metrics
 //! ```
 //!
 //! The decisions are carried out elsewhere: `module::tasks` runs tasks, `migration::driver::restart` restarts modules,

@@ -31,10 +31,6 @@ pub struct Assignment {
     /// Most recent state loss, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<LossRecord>,
-    /// Previous owner of a checkpointed module, whose checkpoint should be restored. Set on failover and cleared once
-    /// the new owner is serving.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub failed_over_from: Option<LastOwner>,
     /// External address of a module that is moving back into the cluster. Calls are routed to this address until a node
     /// is serving the module.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -43,10 +39,6 @@ pub struct Assignment {
     /// location.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state_location: Option<StateLocation>,
-    /// Most recent epoch at which an owner started serving from the store. Checkpoints up to this epoch are obsolete
-    /// and must never be restored.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stored_at: Option<Epoch>,
 }
 
 /// The location where Outpost holds a module's state.
@@ -54,17 +46,8 @@ pub struct Assignment {
 #[serde(rename_all = "snake_case")]
 pub enum StateLocation {
     Memory,
-    Checkpoints,
     /// The cluster's durable store.
     Store,
-}
-
-/// The owner that held the most recent state of a module.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LastOwner {
-    pub process: Incarnation,
-    /// Epoch at which this owner acquired the module. Checkpoints written by earlier owners have lower epochs.
-    pub since: Epoch,
 }
 
 /// A record of a module losing some or all of its state.
@@ -73,7 +56,7 @@ pub struct LossRecord {
     /// Index of the log entry that reported the loss.
     pub index: u64,
     pub at: Timestamp,
-    /// Human-readable description of what was lost and how old the remaining state is.
+    /// Human-readable description of what was lost.
     pub text: String,
 }
 
@@ -212,9 +195,6 @@ pub enum AssignmentChange {
     },
     /// Reports that the owner is serving.
     Activated,
-    /// Reports that the owner is serving from a checkpoint that is missing recent changes. The reason attached to the
-    /// command describes the loss.
-    ActivatedAfterLoss,
     /// Completes a split. Proposed by the owner once it has closed the gate and every new shard has received its state.
     Split,
     /// Routes the module's calls to an external service and stops its instances.
@@ -250,7 +230,7 @@ impl AssignmentChange {
             Self::Handover => 4,
             Self::TakeBack => 5,
             Self::Moved { .. } => 6,
-            Self::Activated | Self::ActivatedAfterLoss => 7,
+            Self::Activated => 7,
             Self::Split => 8,
             Self::MoveOut(_) | Self::Recall(_) | Self::MovedIn => 9,
         }
@@ -267,11 +247,9 @@ impl Assignment {
             hosting: Hosting::Replicated { hosts: BTreeSet::new() },
             chosen: false,
             lost: None,
-            failed_over_from: None,
             returning_from: None,
             sole_host: None,
             state_location: None,
-            stored_at: None,
         }
     }
 
@@ -283,18 +261,6 @@ impl Assignment {
             Hosting::Exclusive { owner, active: true, .. } => Some(owner),
             _ => None,
         }
-    }
-
-    /// Returns the owner that held the module's most recent state, or `None` if the module has never had any state.
-    pub fn last_owner(&self) -> Option<LastOwner> {
-        let Hosting::Exclusive { owner, since, active, from, .. } = &self.hosting else { return None };
-        if let Some(from) = from {
-            return Some(LastOwner { process: from.process.clone(), since: from.since });
-        }
-        // After a split, a restart or an aborted move, the owner already has state before it reports that it is
-        // serving.
-        let has_state = *active || *since < self.epoch;
-        self.failed_over_from.clone().or_else(|| has_state.then(|| LastOwner { process: owner.clone(), since: *since }))
     }
 
     /// Returns the nodes that are serving the module or are about to.
@@ -366,7 +332,7 @@ impl fmt::Display for AssignmentChange {
             Self::Handover => f.write_str("hand over"),
             Self::TakeBack => f.write_str("take back"),
             Self::Moved { .. } => f.write_str("moved"),
-            Self::Activated | Self::ActivatedAfterLoss => f.write_str("activated"),
+            Self::Activated => f.write_str("activated"),
             Self::Split => f.write_str("split"),
             Self::Pool(hosts) => write!(f, "pool on {hosts:?}"),
             Self::MoveOut(Some(address)) => write!(f, "route calls to {address}"),

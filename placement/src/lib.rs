@@ -30,9 +30,7 @@ pub mod spec;
 pub mod state;
 pub mod versions;
 
-pub use assignment::{
-    Assignment, AssignmentChange, AssignmentVersion, Hosting, LastOwner, Move, MoveCause, StateLocation,
-};
+pub use assignment::{Assignment, AssignmentChange, AssignmentVersion, Hosting, Move, MoveCause, StateLocation};
 pub use budget::{Budget, RestartLimit};
 pub use document::{Document, DocumentError, Format};
 pub use interface::Interface;

@@ -101,14 +101,10 @@ struct Instance {
     hooks: bool,
     /// Whether the instance must wait for the log to confirm its activation before serving.
     ///
-    /// This is needed after a failed start, because the leader may have reassigned the module in the meantime. It is
-    /// also needed when restoring a checkpoint, because the log must record the restored state and any loss before the
-    /// instance writes a new checkpoint.
+    /// This is needed after a failed start, because the leader may have reassigned the module in the meantime.
     needs_confirmation: bool,
     /// The move ID and the reason, if this instance has refused to release the module.
     release_denied: Option<(u64, String)>,
-    /// Description of the changes missing from the restored checkpoint. Retained until it is recorded in the log.
-    loss: Option<String>,
     /// Epoch at which this instance started serving.
     ///
     /// The assignment's epoch may be higher after an aborted move. No other instance has written to the module's
@@ -167,7 +163,7 @@ enum InstancePhase {
 /// The origin and completeness of an instance's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum InstanceContent {
-    /// State that was created by the factory or restored from a checkpoint.
+    /// State that was created by the factory.
     Own,
     /// A partial copy of the owner's state, made for a move. `copied` is set once nothing more can be copied while the
     /// owner is serving.
@@ -180,17 +176,7 @@ enum InstanceContent {
 impl Instance {
     fn new(id: InstanceId, phase: InstancePhase, content: InstanceContent) -> Self {
         let own = Epoch::default();
-        Self {
-            id,
-            phase,
-            content,
-            hooks: false,
-            needs_confirmation: false,
-            release_denied: None,
-            loss: None,
-            own,
-            children: None,
-        }
+        Self { id, phase, content, hooks: false, needs_confirmation: false, release_denied: None, own, children: None }
     }
 
     /// Returns `true` if the instance has refused to release the module for the given move.
@@ -326,12 +312,11 @@ impl MigrationCore {
                     instance.content = InstanceContent::Complete { move_id, epoch, bytes, release, at: Some(now) };
                 }
             }
-            MoveEvent::Activated { module, id, loss } => {
+            MoveEvent::Activated { module, id } => {
                 if let Some(instance) = self.instance(&module, id)
                     && let InstancePhase::Activating { epoch } = instance.phase
                 {
                     instance.phase = InstancePhase::Held { epoch };
-                    instance.loss = loss;
                 }
             }
             MoveEvent::Closed { module, id } => {
@@ -392,7 +377,6 @@ impl MigrationCore {
                 && let Some(instance) = self.instance(module, *id)
             {
                 instance.needs_confirmation = false;
-                instance.loss = None;
                 self.failures.remove(module);
             }
         }
@@ -501,24 +485,6 @@ impl MigrationCore {
         hosted.collect()
     }
 
-    /// Returns `true` if this node takes part in the handover of a checkpointed module that may have no owner right now.
-    ///
-    /// For the source, this lasts from the release until the log records the move. The target can't tell exactly when
-    /// the release happens, so for it, this lasts from proposing the handover until it opens its gate.
-    pub fn has_checkpoint_handover(&self) -> bool {
-        self.instances.iter().any(|(module, instance)| {
-            let is_handing_over = match instance.phase {
-                InstancePhase::Released { .. } => true,
-                InstancePhase::Ready | InstancePhase::Activating { .. } | InstancePhase::Held { .. } => matches!(
-                    instance.content,
-                    InstanceContent::Copy { copied: true, .. } | InstanceContent::Complete { at: Some(_), .. }
-                ),
-                _ => false,
-            };
-            is_handing_over && self.classes.get(module.module()) == Some(&StateClass::Checkpointed)
-        })
-    }
-
     /// Returns the ID and routing state of each module's instance.
     pub fn instances(&self) -> BTreeMap<ModuleName, (InstanceId, LocalState)> {
         self.instances.iter().map(|(module, instance)| (module.clone(), self.local_state(instance))).collect()
@@ -610,8 +576,6 @@ impl MigrationCore {
         let lease = self.lease;
         let class = self.classes.get(module.module()).copied().unwrap_or_default();
         let state_location = assignment.and_then(|assignment| assignment.state_location);
-        // Even if this version isn't checkpointed, an earlier version may have written checkpoints.
-        let has_checkpoints = class == StateClass::Checkpointed || state_location == Some(StateLocation::Checkpoints);
         let enters_store = state_location != Some(StateLocation::Store) && self.uses_store(module, state);
         let mut propose = |commands: &mut Vec<MoveCommand>, change, reason: String| {
             let known = self.pending_proposals.insert(module.clone(), version);
@@ -684,7 +648,7 @@ impl MigrationCore {
                 instance.own = epoch;
                 if instance.hooks {
                     instance.phase = InstancePhase::Activating { epoch };
-                    commands.push(MoveCommand::Activate { module, id, epoch, restore: false });
+                    commands.push(MoveCommand::Activate { module, id, epoch });
                 } else if lease.is_some() {
                     instance.phase = InstancePhase::Held { epoch };
                     self.reconcile(now, &module, state, commands);
@@ -708,12 +672,10 @@ impl MigrationCore {
                 propose(commands, moved, cancelled);
             }
             (InstancePhase::Ready, DesiredRole::Serve { epoch, exclusive, active, .. }) => {
-                let restore = has_checkpoints && instance.content == InstanceContent::Own;
                 instance.own = epoch;
-                instance.needs_confirmation |= restore;
-                if instance.hooks || restore {
+                if instance.hooks {
                     instance.phase = InstancePhase::Activating { epoch };
-                    commands.push(MoveCommand::Activate { module, id, epoch, restore });
+                    commands.push(MoveCommand::Activate { module, id, epoch });
                 } else if !active && awaits_log {
                     instance.phase = InstancePhase::Held { epoch };
                     propose(commands, AssignmentChange::Activated, String::new());
@@ -732,10 +694,7 @@ impl MigrationCore {
             // Wait for the log's confirmation, because the leader may have reassigned the module after it failed.
             (InstancePhase::Held { epoch: own }, DesiredRole::Serve { epoch, active: false, .. }) if awaits_log => {
                 *own = epoch;
-                match instance.loss.clone() {
-                    Some(loss) => propose(commands, AssignmentChange::ActivatedAfterLoss, loss),
-                    None => propose(commands, AssignmentChange::Activated, String::new()),
-                }
+                propose(commands, AssignmentChange::Activated, String::new());
             }
             // Either the node has regained its lease, or the move that sealed the instance was aborted.
             (InstancePhase::Held { .. } | InstancePhase::Sealed { .. }, DesiredRole::Serve { epoch, exclusive, .. }) => {

@@ -158,16 +158,10 @@ pub struct NodeSchedulingInfo {
     /// Whether the node is running the most recently deployed version of the program. Rebalancing is paused while any
     /// live node is outdated, since a rollout already causes many moves.
     pub newest: bool,
-    /// Earliest generation whose checkpoints exist only on this node's disk. This is `None` if the node does not store
-    /// checkpoints locally, or if an operator has discarded them.
-    pub checkpoints_since: Option<u64>,
     /// Reason why the node cannot host modules that keep their state in the cluster's store, if any.
     pub store_problem: Option<String>,
     /// Whether the store problem is a reason to move the modules that the node already hosts.
     pub must_release_store: bool,
-    /// Whether the node has been observed to be either running or crashed. After a full cluster restart, this is
-    /// `false` for nodes that have not come back up yet.
-    pub is_known: bool,
 }
 
 /// The availability of a node for scheduling.
@@ -206,8 +200,6 @@ pub struct NodeReport {
     pub condition: NodeCondition,
     /// Whether the node has been asked to shut down.
     pub ends: bool,
-    /// Whether the node's current incarnation has appeared in gossip, as either alive or dead.
-    pub is_known: bool,
     pub serves: BTreeSet<ModuleName>,
     pub failed: BTreeMap<ModuleName, String>,
     pub cannot_start: BTreeSet<ModuleName>,
@@ -329,11 +321,8 @@ impl<'a> SchedulingInfo<'a> {
                 leaving_store: state.leaving_store.clone(),
                 needs_state_check: record.needs_state_check,
                 newest: true,
-                checkpoints_since: (record.keeps_checkpoints && !record.may_discard_state)
-                    .then_some(record.marker_since),
                 store_problem: state.store_problem(record),
                 must_release_store: state.has_wrong_store(record),
-                is_known: seen.is_some_and(|seen| seen.is_known),
             };
             nodes.insert(node.clone(), info);
         }

@@ -70,8 +70,6 @@ pub enum StateClass {
     None,
     /// State is transferred when the module moves, but is lost in a crash.
     Ephemeral,
-    /// State is transferred when the module moves. A crash only loses changes made since the last checkpoint.
-    Checkpointed,
     /// State is persisted in a store that rejects writes from previous owners.
     Durable,
     /// State cannot be transferred, so the module is not moved automatically. Unknown classes from newer versions also
@@ -90,7 +88,7 @@ impl StateClass {
     ///
     /// Moving such a module waits for in-flight calls to complete before the final transfer.
     pub fn travels(self) -> bool {
-        matches!(self, Self::Ephemeral | Self::Checkpointed | Self::Durable)
+        matches!(self, Self::Ephemeral | Self::Durable)
     }
 
     /// Returns the display name of the state class.
@@ -98,7 +96,6 @@ impl StateClass {
         match self {
             Self::None => "none",
             Self::Ephemeral => "ephemeral",
-            Self::Checkpointed => "checkpointed",
             Self::Durable => "durable",
             Self::Fixed => "fixed",
         }

@@ -188,8 +188,6 @@ pub struct Node {
     pub left_at: Timestamp,
     /// Protocol level of the Outpost version that the node is running.
     pub protocol: ProtocolLevel,
-    /// Whether the node writes checkpoints to its local data directory, where other nodes cannot read them.
-    pub keeps_checkpoints: bool,
     /// Result of the node's attempt to connect to the store, or `None` if none of its modules need a store.
     pub store: Option<StoreReachability>,
     /// Time at which the node's connection to the store last changed.
@@ -270,7 +268,6 @@ impl ModuleDeclaration {
     pub(crate) fn state_location(&self) -> Option<StateLocation> {
         match self.state {
             StateClass::Fixed | StateClass::Ephemeral => Some(StateLocation::Memory),
-            StateClass::Checkpointed => Some(StateLocation::Checkpoints),
             StateClass::Durable => self.uses_store.then_some(StateLocation::Store),
             StateClass::None => None,
         }
@@ -616,7 +613,7 @@ impl State {
             Command::SetSpec { expect, spec, reason } => self.set_spec(proposal, *expect, spec, reason),
             Command::Assignment { module, expect, change, reason } => {
                 self.check_version(module, *expect)?;
-                Ok(self.change_assignment(proposal, module, change, reason)?.about(module).because(reason))
+                Ok(self.change_assignment(proposal, module, change)?.about(module).because(reason))
             }
             Command::Adopt { module, from } => Ok(self.adopt(self.index, module, from)),
             Command::ReportStore { reporter, store } => self.report_store(reporter, store, proposal.at),

@@ -31,7 +31,7 @@ async fn put(deployment: &Deployment, number: usize, value: i64) {
     StoreClient::new(deployment.channel(number)).put(request).await.unwrap();
 }
 
-/// Reads a value from the checkpointed module, which doesn't need the store in order to serve.
+/// Reads a value from the in-memory module, which doesn't need the store in order to serve.
 async fn register(deployment: &Deployment, number: usize) -> i64 {
     let request = GetRequest { key: "ada".to_owned() };
     StoreClient::new(deployment.channel(number)).get(request).await.unwrap().get_ref().value
@@ -57,7 +57,7 @@ async fn run_job(deployment: &Deployment, number: usize, database: &Postgres) {
 }
 
 #[tokio::test]
-async fn cluster_that_was_stopped_restarts_at_once_with_everything() {
+async fn cluster_that_was_stopped_restarts_at_once_with_its_durable_state() {
     let Some(database) = Postgres::start().await else { return };
     let mut deployment = Deployment::new(&database.url());
     let first = deployment.start(2).await;
@@ -76,10 +76,12 @@ async fn cluster_that_was_stopped_restarts_at_once_with_everything() {
     assert_eq!(deployment.get(next, "ada").await.unwrap(), 7);
     eprintln!("served {:?} after the start", started_at.elapsed());
     assert!(!deployment.log(next).contains(WAITING), "the record should have been released");
-    assert_eq!(register(&deployment, next).await, 42);
+    assert_eq!(register(&deployment, next).await, 0);
     let after = deployment.settled(next, 1, 1).await;
     assert_eq!((before.era, after.era, after.placement), (1, 2, 1));
-    assert!(after.modules.iter().all(|module| module.state_loss.is_none()), "{after:?}");
+    for module in &after.modules {
+        assert_eq!(module.state_loss.is_some(), module.name == "store", "only in-memory state is lost: {module:?}");
+    }
     assert_eq!(after.problems, [""; 0]);
     assert_eq!(deployment.count_in_logs("the job ran"), 1);
     assert!(deployment.has_only_logs());
@@ -170,14 +172,12 @@ async fn new_container_takes_over_without_a_network_and_the_old_one_returns_if_i
     let new = deployment.start(1).await[0];
     deployment.check_port(new).await;
     deployment.add(old, "ada", 7).await.unwrap();
-    put(&deployment, old, 42).await;
     deployment.settled(old, 1, 1).await;
     assert_eq!(deployment.count_in_logs("asking the running node to stop"), 0);
 
     let sent_at = Instant::now();
     assert_eq!(deployment.add(new, "ada", 1).await.unwrap(), 7);
     eprintln!("the first request took {:?}", sent_at.elapsed());
-    assert_eq!(register(&deployment, new).await, 42);
 
     // A stall hands the service back to the old node, but only until the new one gets its next request.
     deployment.signal(&[new], "STOP");

@@ -49,8 +49,6 @@ enum Class {
     Whole,
     /// Most of the state is transferred before callers are paused.
     PreCopied,
-    /// The state is checkpointed periodically.
-    Checkpointed,
     /// Every acknowledged write is stored in a database.
     Durable,
 }
@@ -60,7 +58,6 @@ impl Class {
     fn losses(self) -> Losses {
         match self {
             Self::Whole | Self::PreCopied => Losses::WholeEpochs,
-            Self::Checkpointed => Losses::EndsOfEpochs,
             Self::Durable => Losses::None,
         }
     }
@@ -85,14 +82,11 @@ impl Scenario {
         let told = match class {
             Class::Whole => "whole".to_owned(),
             Class::PreCopied => "precopied".to_owned(),
-            Class::Checkpointed => "checkpointed".to_owned(),
             Class::Durable => database.insert(Database::at(here).await).address().to_string(),
         };
-        let checkpoints = format!("checkpoints.url=file://{}/checkpoints", fleet.dir().display());
         for index in 0..fleet.nodes().len() {
             let node = fleet.node_mut(index);
             node.wrapper.extend(["env".to_owned(), format!("TEST_APP={told}")]);
-            node.settings.push(checkpoints.clone());
         }
         fleet.start_all().await;
         Self { fleet, class, database }
@@ -183,9 +177,7 @@ struct Roles {
 #[tokio::test]
 #[ignore = "slow"]
 async fn repeated_moves_fail_no_calls() {
-    for class in [Class::PreCopied, Class::Checkpointed] {
-        back_and_forth(class, 10).await;
-    }
+    back_and_forth(Class::PreCopied, 10).await;
 }
 
 async fn back_and_forth(class: Class, moves: usize) {
@@ -460,8 +452,8 @@ async fn follow(
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn owner_crash_loses_only_changes_after_last_checkpoint() {
-    let scenario = Scenario::start(Class::Checkpointed, &[SHORT_LEASE]).await;
+async fn owner_crash_loses_only_the_state_in_its_memory() {
+    let scenario = Scenario::start(Class::PreCopied, &[SHORT_LEASE]).await;
     owner_crashes(scenario, LEASE, 3).await;
 }
 
@@ -480,8 +472,6 @@ async fn owner_crashes(mut scenario: Scenario, lease: Duration, kills: usize) {
         }
         let callers = scenario.callers_of(&format!("round {round}, "));
         callers.more(200, LIMIT).await;
-        // Checkpoints are written continuously, so only a small part of the state is at risk.
-        sleep(SECOND).await;
         let name = scenario.fleet.node(dies).name.clone();
         scenario.fleet.kill(dies).await;
         let killed = Instant::now();
@@ -495,15 +485,6 @@ async fn owner_crashes(mut scenario: Scenario, lease: Duration, kills: usize) {
         println!("owner{} crashed: serving again after {after:?}", if dies == leader { " and leader" } else { "" });
         let times = if dies == leader { &mut of_leaders } else { &mut of_followers };
         times.push(after);
-        let list = scenario.list(target).await;
-        for lost in history.lost(&list).iter().filter(|_| scenario.class == Class::Checkpointed) {
-            // The checkpoint interval is 200 ms, but writing a checkpoint can be slow on a loaded machine.
-            assert!(
-                lost.ended + SECOND * 2 > killed,
-                "lost a write from long before the crash: {}",
-                history.tell(lost)
-            );
-        }
         println!("{}", history.stalls(&[killed], SECOND));
         all.push(scenario.check(&history, scenario.class.losses()).await);
     }

@@ -5,7 +5,6 @@
 mod broadcast;
 mod callers;
 mod calls;
-mod checkpoints;
 mod cluster;
 mod codegen;
 mod delivery;

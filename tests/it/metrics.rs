@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, path::Path, sync::Arc, time::Duration};
 
-use outpost::{App, BoxError, ConfigSources, Module, Node, StartError, StateClass};
+use outpost::{App, BoxError, ConfigSources, Module, Node, StartError};
 use outpost_proto::{admin::v1::PauseMethodRequest, keys::metadata::CALL_ID};
 use outpost_tests::{
     ScriptedService, app,
@@ -71,7 +71,7 @@ async fn exposed_metrics_match_their_documentation() {
             kinds()
         };
         App::new("store", "1.0.0")
-            .add(store::store::<Whole>(node).state(StateClass::Checkpointed { every: Duration::from_secs(60) }))
+            .add(store::store::<Whole>(node))
             .add(keyed::counter(&Arc::default(), |it| it).durable())
             .add(Module::new("kinds", stalls).public().stateless())
             .add(Module::new("relay", relay).public().stateless())
@@ -118,7 +118,6 @@ async fn exposed_metrics_match_their_documentation() {
         bytes >= f64::from(1 << 20)
     })
     .await;
-    until(cluster.node(&target), "outpost_module_checkpoint_age_seconds", &[("module", "store")], |_| true).await;
     until(cluster.node("n1"), "outpost_module_stalls_total", &[("module", "kinds")], |stalls| stalls > 0.0).await;
     let _topic = cluster.node("n1").broadcast::<Step>();
     until(cluster.node("n1"), "outpost_broadcast_subscribers", &[], |_| true).await;

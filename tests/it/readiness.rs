@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering::SeqCst},
 };
 
-use outpost::{App, BoxError, Module, SerdeState, State, StateClass, testing::NoServices};
+use outpost::{App, BoxError, Module, testing::NoServices};
 use outpost_testkit::{nodes, until};
 use outpost_tests::{
     cluster::{Setup, TestCluster, exclusive_host},
@@ -125,27 +125,6 @@ async fn failover_of_a_module_does_not_excuse_a_node_that_cannot_start_it() {
         })
         .await;
     responds(&cluster, "n3", "module `ledger` has not started on this node").await;
-}
-
-#[tokio::test]
-async fn node_is_not_ready_until_it_can_write_checkpoints() {
-    let program = || {
-        let notes = Module::new("notes", async |_: State<SerdeState<u64>>| Ok::<_, BoxError>(NoServices));
-        App::new("shop", "1").add(notes.state(StateClass::Checkpointed { every: std::time::Duration::from_secs(60) }))
-    };
-    let mut cluster = probed(1).set_on("n2", "checkpoints.url", "file://{dir}/broken").start(program).await;
-    cluster.host_of("notes").await;
-    // Put a file where the node needs to create the cluster's checkpoint directory.
-    let dir = cluster.dir().join("broken");
-    let obstacle = dir.join(cluster.view_at("n1").await.id);
-    std::fs::create_dir(&dir).unwrap();
-    std::fs::write(&obstacle, "").unwrap();
-    cluster.add("n2").await;
-    let problem = only_problem(&cluster, "n1", "notes: on n2, the node is not ready").await;
-    assert!(problem.contains("writing a test checkpoint failed"), "{problem}");
-    responds(&cluster, "n2", "module `notes` has not started on this node").await;
-    std::fs::remove_file(&obstacle).unwrap();
-    responds(&cluster, "n2", "ok").await;
 }
 
 #[tokio::test]

@@ -246,8 +246,6 @@ pub enum Losses {
     None,
     /// All entries may be lost up to an epoch whose owner crashed.
     WholeEpochs,
-    /// The most recent entries acknowledged by each owner may be lost.
-    EndsOfEpochs,
 }
 
 /// The record of all calls.
@@ -410,7 +408,6 @@ impl History {
             let allowed = match losses {
                 Losses::None => gone.is_empty(),
                 Losses::WholeEpochs => gone.is_empty() || first_there.is_none_or(|first| *epoch < first),
-                Losses::EndsOfEpochs => gone.iter().min().is_none_or(|gone| there.iter().max() < Some(gone)),
             };
             if !allowed {
                 wrong.push(format!("epoch {epoch}: {} entries lost, {} present", gone.len(), there.len()));
@@ -424,14 +421,6 @@ impl History {
             0 => Ok(stats),
             count => Err(format!("{count} violations, including:\n{}\n{stats}", wrong[..count.min(10)].join("\n"))),
         }
-    }
-
-    /// Returns the acknowledged entries that are not in the list.
-    #[must_use]
-    pub fn lost(&self, list: &ListResponse) -> Vec<&Call> {
-        let there: HashSet<&str> = list.ids.iter().map(String::as_str).collect();
-        let gone = |call: &&Call| matches!(&call.what, CallOperation::Entry(id) if !there.contains(id.as_str()));
-        self.calls.iter().filter(|call| call.served().is_some()).filter(gone).collect()
     }
 
     /// Returns how long clients went without an acknowledgement around the given instants.

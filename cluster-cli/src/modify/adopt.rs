@@ -77,7 +77,7 @@ pub(crate) async fn module(args: &AdoptArgs, out: &mut Output) -> Result<(), Cli
     if !runtime_problems.iter().any(|problem| problem.contains(&command)) {
         return Err(CliError::Failed(printable(&format!(
             "no node reports that the database of `{module}` belongs to cluster {from}; run `outpost status` to see \
-             the exact command (checkpoints cannot be adopted)"
+             the exact command"
         ))));
     }
     let request = AdoptRequest { module: module.clone(), from: from.to_owned(), author: author(&args.change) };

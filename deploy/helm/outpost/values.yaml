@@ -29,7 +29,7 @@ secret:
   name: ""
   key: OUTPOST_CLUSTER__SECRET
 
-# Database for durable modules and checkpoints. Required unless `persistence.enabled` is true.
+# Database for durable modules. Required unless `persistence.enabled` is true.
 store:
   # Secret that contains the connection URL (postgres://USER:PASSWORD@HOST/DATABASE). Defaults to `secret.name`. The URL
   # is only read at startup.

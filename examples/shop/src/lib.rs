@@ -20,8 +20,6 @@
 //! Orders, stock, charges and parcels are persisted in the store. All other state is held in memory, has a documented
 //! size limit, and is transferred when its module moves. [`app`] declares how much each module can lose in a crash.
 
-use std::time::Duration;
-
 use outpost::{App, Budget, Module, Shards, StateClass};
 
 pub mod cart;
@@ -49,8 +47,8 @@ pub mod v1;
 /// The placement options declared here are defaults, which an operator can override. Stateless modules can run on many
 /// nodes at once, while a stateful module runs on one node and takes its state along when it moves.
 ///
-/// If a node crashes, the carts in its shards are lost and buyers have to refill them. Reviews lose any updates
-/// made since their last checkpoint. Orders, stock, charges and parcels are never lost.
+/// If a node crashes, the carts and reviews in its memory are lost.
+/// Orders, stock, charges and parcels are never lost.
 ///
 /// Clients can browse the catalog, fill a cart, check out and track their orders. `Stock`, `Payment`, `Shipping` and
 /// `OrderSaga` are private, so clients can only reach them through the checkout.
@@ -81,11 +79,7 @@ pub fn app() -> App {
                 .budget(Budget::new().threads(1).concurrency(32).queue(256))
                 .public(),
         )
-        .add(
-            Module::new("reviews", reviews::new)
-                .state(StateClass::Checkpointed { every: Duration::from_secs(30) })
-                .public(),
-        )
+        .add(Module::new("reviews", reviews::new).public())
         .add(Module::new("support", support::new).stateless().public_methods(["Chat"]))
         .add(Module::web("storefront", storefront::new))
 }

@@ -1,4 +1,6 @@
 //! The `reviews` module, an example of large in-memory state with a custom [`Snapshot`] implementation.
+//!
+//! The state survives a move, but not a crash. Use durable entities, as `orders` does, for data that you cannot lose.
 
 use std::collections::{HashMap, HashSet};
 

@@ -31,17 +31,16 @@ impl Settings {
         self.check_secret(&mut errors);
         check_auth(&self.auth, &mut errors);
         check_ingress(&self.ingress, &mut errors);
-        self.check_output(&mut errors);
+        self.check_log(&mut errors);
         errors.0
     }
 
     fn check_durations(&self, errors: &mut ValidationErrors) {
-        let Self { node, cluster, ingress, store, checkpoints, .. } = self;
+        let Self { node, cluster, ingress, store, .. } = self;
         for (key, duration) in [
             ("node.start_timeout", node.start_timeout),
             ("store.timeout", store.timeout),
             ("store.dedupe_ttl", store.dedupe_ttl),
-            ("checkpoints.timeout", checkpoints.timeout),
             ("cluster.move_timeout", cluster.move_timeout),
             ("ingress.keepalive_interval", ingress.keepalive_interval),
             ("ingress.keepalive_timeout", ingress.keepalive_timeout),
@@ -176,11 +175,8 @@ impl Settings {
         }
     }
 
-    fn check_output(&self, errors: &mut ValidationErrors) {
-        let Self { checkpoints, log, .. } = self;
-        if let Some(problem) = checkpoint_url_problem(&checkpoints.url) {
-            errors.add("checkpoints.url", problem);
-        }
+    fn check_log(&self, errors: &mut ValidationErrors) {
+        let log = &self.log;
         if let Err(error) = tracing_subscriber::EnvFilter::try_new(&log.filter) {
             let problem = format!(
                 "{error}; expected a level (error, warn, info, debug, trace) or a filter such as `warn,shop=debug`"
@@ -313,21 +309,6 @@ fn check_ingress(ingress: &IngressSettings, errors: &mut ValidationErrors) {
                 "expected an origin without a path, such as \"https://shop.example\", or \"*\" to allow any origin",
             );
         }
-    }
-}
-
-/// Returns the reason why this build cannot store checkpoints at `url`, if there is one.
-fn checkpoint_url_problem(url: &str) -> Option<&'static str> {
-    match url.split_once(':') {
-        None if url.is_empty() => None,
-        None => Some("expected a URL, such as \"file:///var/lib/shop/checkpoints\" or \"s3://bucket/prefix\""),
-        Some(("s3", _)) if !cfg!(feature = "s3") => {
-            Some("S3 requires the `s3` feature of `outpost-rs`; enable it, or remove this setting to use the store")
-        }
-        Some(_) if !cfg!(feature = "object-store") => Some(
-            "this requires the `object-store` feature of `outpost-rs`; enable it, or remove this setting to use the store",
-        ),
-        Some(_) => None,
     }
 }
 

@@ -125,7 +125,6 @@ fn node_report(record: &Record, member: Option<&Member>, condition: NodeConditio
     let mut report = NodeReport {
         condition,
         ends: member.is_some_and(|member| member.shutting_down),
-        is_known: member.is_some(),
         serves: BTreeSet::new(),
         failed: BTreeMap::new(),
         cannot_start: BTreeSet::new(),

@@ -9,10 +9,6 @@
 //!
 //! **Invariant:** an attempt is persisted before its method runs. This lets the next owner see which reminders were
 //! running at the time of a crash, so that a reminder can crash at most two processes.
-//!
-//! For checkpointed modules, taking a checkpoint before every attempt would be too expensive. Instead, every reminder
-//! that was due at the time of a crash is assumed to have been running, and only those reminders wait for a checkpoint
-//! before they fire.
 
 mod firing;
 mod paging;
@@ -106,9 +102,6 @@ pub(crate) struct Reminders {
     rows: Option<Arc<ShardStore>>,
     /// Rate limiter shared by all of the module's shards on this node.
     rate: Arc<RateLimit>,
-    is_checkpointed: bool,
-    /// Time at which the module's factory ran.
-    started: Timestamp,
     commands: CommandQueue<(DeliverySelector, Action)>,
 }
 
@@ -124,7 +117,6 @@ impl Reminders {
         owner: Arc<dyn ReminderOwner>,
         rows: Option<Arc<ShardStore>>,
         per_second: u32,
-        is_checkpointed: bool,
     ) {
         let engine = DeliveryEngine::of(context);
         let interval = Duration::from_secs(1) / per_second;
@@ -133,10 +125,8 @@ impl Reminders {
             // No pages have been read yet, so the backlog must not be reported as idle.
             schedule.set_paged_until(Timestamp::MIN);
         }
-        let started = engine.now();
         let commands = CommandQueue::default();
-        let reminders =
-            Self { engine: engine.clone(), schedule, owner, rows, rate, is_checkpointed, started, commands };
+        let reminders = Self { engine: engine.clone(), schedule, owner, rows, rate, commands };
         engine.supervise("reminders", Arc::new(reminders));
     }
 

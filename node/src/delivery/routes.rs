@@ -28,8 +28,8 @@ pub(crate) struct OutboxRoutes {
     pub(crate) dispatcher: ModuleName,
     /// Method paths of the subscribers, indexed by event type.
     pub(crate) subscribers: BTreeMap<String, Vec<String>>,
-    /// Receiving modules, indexed by service name.
-    pub(crate) receivers: BTreeMap<String, ReceiverModule>,
+    /// Names of the receiving modules, indexed by service name.
+    pub(crate) receivers: BTreeMap<String, String>,
     /// Key extractors, indexed by method path.
     pub(crate) keys: BTreeMap<String, KeyReader>,
     /// The declared queues, indexed by method path.
@@ -42,21 +42,9 @@ pub(crate) struct OutboxRoutes {
     pub(crate) dialect: Option<Dialect>,
 }
 
-/// A module that can be the target of an outbox entry.
-#[derive(Debug)]
-pub(crate) struct ReceiverModule {
-    pub(crate) module: String,
-    /// Whether the module is checkpointed, meaning that a crash can undo a call it has already acknowledged.
-    pub(crate) is_checkpointed: bool,
-}
-
 impl OutboxRoutes {
     pub(super) fn has_own_tables(&self) -> bool {
         self.sender.module != self.dispatcher
-    }
-
-    fn receiver(&self, method: &str) -> Option<&ReceiverModule> {
-        self.receivers.get(service_of(method))
     }
 
     /// Returns the sender's method that receives the replies to a `method` that this version doesn't have.
@@ -83,11 +71,7 @@ impl OutboxRoutes {
 
     /// Returns the name of the module that implements `method`, or `method` itself if it is unknown.
     pub(crate) fn module_of<'a>(&'a self, method: &'a str) -> &'a str {
-        self.receiver(method).map_or(method, |receiver| &receiver.module)
-    }
-
-    pub(crate) fn is_checkpointed(&self, method: &str) -> bool {
-        self.receiver(method).is_some_and(|receiver| receiver.is_checkpointed)
+        self.receivers.get(service_of(method)).map_or(method, String::as_str)
     }
 
     /// Returns the stream ID for a call. Calls in the same lane with the same stream ID are delivered in order.

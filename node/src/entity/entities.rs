@@ -259,8 +259,7 @@ impl EntityOptions {
             maintain(Arc::clone(&maintained), Arc::clone(&topics)).boxed()
         });
         if has_methods {
-            let is_checkpointed = class == StateClass::Checkpointed;
-            Reminders::start(&context, schedule, Arc::clone(&entities) as _, rows, self.reminder_rate, is_checkpointed);
+            Reminders::start(&context, schedule, Arc::clone(&entities) as _, rows, self.reminder_rate);
         }
         entities
     }

@@ -133,7 +133,7 @@ impl EntityRuntime {
                 Ok(Some(entity)) if entity.exists => {
                     let mut size = entity.row_size as usize;
                     if self.storage.is_none() {
-                        // Serialization errors are ignored here. They will be reported by the next move or checkpoint.
+                        // Serialization errors are ignored here. They will be reported by the next move.
                         size = entity.state.encode_as(StateFormat::MessagePack).map_or(0, |encoded| encoded.len());
                     }
                     self.table.cells().set_size(&cell, size + entity.extras_size());

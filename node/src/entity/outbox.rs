@@ -113,7 +113,6 @@ impl<R> Outbox<R> {
     ///   the backlog for the receiver is full (`delivery.max_backlog`).
     /// - `PERMISSION_DENIED` if the module is not allowed to call the method.
     /// - `INVALID_ARGUMENT` if the receiver's key is empty or longer than 1,024 bytes.
-    /// - `FAILED_PRECONDITION` if the receiving module is checkpointed.
     /// - `INTERNAL` if the call's [reply method](Call::reply_to) belongs to another module.
     pub fn send<T, Req, Res, Position, const METHOD: u32>(
         &self,
@@ -127,7 +126,6 @@ impl<R> Outbox<R> {
         check_key(&call)?;
         if let Some(inner) = &self.0 {
             inner.context.channel().check(&call.method)?;
-            check_receiver(&inner.routes, &call)?;
             if let Some(reply_to) = call.options.reply_to
                 && inner.routes.module_of(reply_to) != inner.context.module().module()
             {
@@ -169,17 +167,6 @@ pub(super) fn check_key(call: &Call) -> Result<(), Status> {
     key_field::check("key", key.as_bytes()).map_err(|_| {
         Status::invalid_argument(format!("invalid key in call to `{}`: expected 1 to 1,024 bytes", call.method))
     })
-}
-
-pub(super) fn check_receiver(routes: &OutboxRoutes, call: &Call) -> Result<(), Status> {
-    if !routes.is_checkpointed(&call.method) {
-        return Ok(());
-    }
-    Err(Status::failed_precondition(format!(
-        "cannot send a one-way call to checkpointed module `{}`, because a crash could lose the call after it is \
-         acknowledged; make the module durable",
-        routes.module_of(&call.method)
-    )))
 }
 
 pub(super) fn check_size(Call { method, request, .. }: &Call) -> Result<(), Status> {

@@ -23,7 +23,7 @@ use tonic::{Request, Response, Status};
 use super::{
     durable::DurableMap,
     live::EntityRuntime,
-    outbox::{Outbox, check_receiver},
+    outbox::Outbox,
     storage::{EntityStorage, PreparedChange},
 };
 use crate::{
@@ -75,7 +75,6 @@ impl Queues for QueueService {
             is_unordered: true,
             sender,
         };
-        check_receiver(&self.routes, &call)?;
         let storage = self.entities.storage.as_ref().ok_or_else(|| Status::internal("the node has no store"))?;
         if let Some(dispatcher) = &storage.dispatcher {
             dispatcher.check_backlog(&call.method)?;

@@ -1,12 +1,12 @@
-//! Serializes a shard's entities for moves, splits, restarts and checkpoints.
+//! Serializes a shard's entities for moves, splits and restarts.
 //!
 //! ```text
 //! │ MAGIC │ length: 4 bytes │ Record │ length │ Record │ ...        least recently used first
 //! ```
 //!
-//! A snapshot never contains the partial effects of a call. Checkpoints wait for each entity's write lock to be
-//! released. Moves pre-copy the entities while the shard is still serving, so callers are only blocked while the
-//! entities that were busy or have since changed are transferred.
+//! A snapshot never contains the partial effects of a call, because it takes each entity's lock. Moves pre-copy the
+//! entities while the shard is still serving, so callers are only blocked while the entities that were busy or have
+//! since changed are transferred.
 //!
 //! Entities that are already in the store are omitted from snapshots. The exception is a state sample, which includes
 //! them in the same format that the store uses.
@@ -36,7 +36,7 @@ use crate::{
 };
 
 const MAGIC: &[u8; 8] = b"entity-2";
-/// Maximum time that a checkpoint waits for an entity's write lock to be released.
+/// Maximum time that a snapshot waits for an entity's write lock to be released.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 
 /// The snapshot record for a single key. A later record replaces any earlier record with the same key.

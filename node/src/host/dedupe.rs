@@ -465,7 +465,7 @@ mod tests {
         let table = table(2, 10_000);
         let call = async |id, earlier| table.respond(key(id), earlier, || async { reply_with("done") }).await.is_ok();
         assert!(call("a", PriorAttempts::Remembered).await);
-        assert!(call("a", PriorAttempts::Lost).await, "a response restored from a checkpoint should be returned");
+        assert!(call("a", PriorAttempts::Lost).await, "a cached response should be returned");
         assert!(!call("b", PriorAttempts::Lost).await);
         assert!(call("b", PriorAttempts::None).await);
         assert!(call("c", PriorAttempts::None).await);

@@ -13,10 +13,8 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
-use futures_util::{FutureExt as _, TryStreamExt as _, future::BoxFuture};
+use futures_util::future::BoxFuture;
 use http::HeaderMap;
-use object_store::{ObjectStore as _, ObjectStoreExt as _, memory::InMemory};
 use outpost_proto::id::{Epoch, ModuleName, NodeId};
 use parking_lot::{Mutex, MutexGuard};
 use slab::Slab;
@@ -147,8 +145,6 @@ thread_local! {
     static BROKEN: Cell<Option<SafetyRule>> = const { Cell::new(None) };
     /// Total size of the gossip sent by all nodes, or `None` if it isn't being counted.
     pub(super) static GOSSIP_BYTES: Cell<Option<usize>> = const { Cell::new(None) };
-    /// The object store shared by all simulated nodes.
-    static OBJECTS: Arc<InMemory> = Arc::default();
 }
 
 /// Sets the current machine for this thread. Pass `None` to run code that does not belong to any node.
@@ -229,28 +225,4 @@ impl WaitingCalls {
         }
         WaitGuard(self, self.lock().insert((since, starts)))
     }
-}
-
-/// URL of the object store shared by all simulated nodes.
-pub const CHECKPOINTS: &str = "memory:///";
-
-pub(crate) fn objects() -> Arc<InMemory> {
-    OBJECTS.with(Arc::clone)
-}
-
-/// Returns the names and contents of all checkpoints, oldest first.
-#[must_use]
-pub fn checkpoints() -> Vec<(String, Bytes)> {
-    let objects = objects();
-    // The in-memory store never returns `Pending`, so a single poll is enough.
-    let read = async {
-        let listed: Vec<_> = objects.list(None).try_collect().await.ok()?;
-        let mut all = Vec::new();
-        for object in listed {
-            all.push((object.location.to_string(), objects.get(&object.location).await.ok()?.bytes().await.ok()?));
-        }
-        all.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-        Some(all)
-    };
-    read.now_or_never().flatten().unwrap_or_default()
 }

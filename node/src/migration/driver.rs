@@ -1,7 +1,6 @@
 //! Executes the commands of the migration state machine: runs factories, opens and closes gates, updates routes, and
 //! submits proposals to the placement log.
 
-mod checkpoints;
 mod handover;
 mod instance;
 mod program;
@@ -24,7 +23,7 @@ use std::{
 use futures_util::FutureExt as _;
 use outpost_placement::{
     Command, Hosting, KnownStore, OwnershipClaim, State, StateClass,
-    destination::{LocalState, LocalityPreference},
+    destination::LocalityPreference,
     migration::{InstanceId, MigrationCore, MoveCommand, MoveEvent, Release},
 };
 use outpost_proto::{
@@ -35,14 +34,11 @@ use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, Semaphore, mpsc, oneshot, watch},
     task::{AbortHandle, JoinError, JoinSet},
-    time::{Instant, Interval, MissedTickBehavior, interval, timeout, timeout_at},
+    time::{Instant, Interval, MissedTickBehavior, interval, timeout},
 };
 use tokio_util::task::TaskTracker;
 
-use super::{
-    checkpoint::Checkpoints,
-    transfer::{MoveOffers, ReleaseRequest},
-};
+use super::transfer::{MoveOffers, ReleaseRequest};
 use crate::{
     call::{
         channel::{Channel, DeclaredCalls},
@@ -86,8 +82,6 @@ const SETTLED_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const QUEUE: usize = 64;
 /// How long to wait for calls to exit after they have been cancelled.
 const CANCEL_GRACE_PERIOD: Duration = Duration::from_millis(100);
-/// How long a stopping node waits for the handover of a checkpointed module to complete.
-const HANDOVER_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// Maximum number of concurrent inbound shard transfers. Each transfer uses its own connection.
 const MAX_CONCURRENT_TRANSFERS: usize = 64;
@@ -117,8 +111,6 @@ pub(crate) struct ModuleRuntime {
     /// The node's store, if the module persists its state there.
     pub(crate) store: Option<Arc<NodeStore>>,
     pub(crate) class: StateClass,
-    /// Interval between checkpoints. Only used if the state is checkpointed.
-    pub(crate) checkpoint_every: Duration,
     pub(crate) supervisor: Arc<Supervisor>,
     /// The modules that this module has declared as dependencies.
     pub(crate) declared: Arc<DeclaredCalls>,
@@ -142,7 +134,6 @@ pub(crate) struct DriverDeps {
     pub(crate) lease_end: Arc<LeaseExpiry>,
     /// The moves that are leaving this node. Shared with the service that handles state transfer requests.
     pub(crate) offers: Arc<MoveOffers>,
-    pub(crate) checkpoints: Checkpoints,
     pub(crate) resources: crate::module::Resources,
     pub(crate) topics: Arc<crate::broadcast::hub::BroadcastHub>,
     pub(crate) externals: Arc<ExternalModules>,
@@ -401,29 +392,14 @@ impl ModuleDriver {
                         continue;
                     }
                     Some(DriverCommand::Stop { grace, done }) => {
-                        let started_at = Instant::now();
-                        self.finish_handovers(&mut poll).await;
                         // The node may no longer be waiting for the result.
-                        let _ = done.send(self.end(grace.saturating_sub(started_at.elapsed())).await);
+                        let _ = done.send(self.end(grace).await);
                         return;
                     }
                 },
                 event = self.next_event(&mut poll) => event,
             };
             self.process(event);
-        }
-    }
-
-    /// Keeps processing events while a checkpointed module is changing owners, for at most [`HANDOVER_GRACE_PERIOD`].
-    ///
-    /// This matters if both nodes of a move stop at once. Neither of them could write a final checkpoint in the middle of
-    /// the handover, so the next owner would have to report that changes were lost.
-    async fn finish_handovers(&mut self, poll: &mut PollTimer) {
-        let deadline = Instant::now() + HANDOVER_GRACE_PERIOD;
-        while self.core.has_checkpoint_handover() && Instant::now() < deadline {
-            if let Ok(event) = timeout_at(deadline, self.next_event(poll)).await {
-                self.process(event);
-            }
         }
     }
 
@@ -666,7 +642,7 @@ impl ModuleDriver {
             match command {
                 MoveCommand::Start { module, id } => self.begin(module, id),
                 MoveCommand::Fill { module, id, move_id, from } => self.fill(module, id, move_id, &from),
-                MoveCommand::Activate { module, id, epoch, restore } => self.activate(module, id, epoch, restore),
+                MoveCommand::Activate { module, id, epoch } => self.activate(module, id, epoch),
                 MoveCommand::Open { module, id, epoch, own, term } => {
                     self.open(&module, id, OpenParams { epoch, own, term })
                 }
@@ -833,26 +809,12 @@ impl ModuleDriver {
         }
         self.jobs.abort_all();
         let mut stopping = JoinSet::new();
-        let state = Arc::clone(&self.state.borrow());
-        for (module, (id, own)) in self.core.instances() {
+        for (id, _) in self.core.instances().into_values() {
             let Some(mut instance) = self.instances.remove(&id) else { continue };
             // Dropping the pending restart aborts its task.
             instance.down = None;
             instance.running.gate.close();
-            let child_since = self.core.child_since(&module, &state);
-            let writer = match instance.checkpoints.take().map(|(writer, _task)| writer) {
-                // A shard created by a split has state to save even if it has not served any calls yet.
-                None if child_since.is_some() => self.checkpoint_writer(&instance),
-                writer => writer,
-            };
-            stopping.spawn(async move {
-                let left = instance.running.stop(grace).await;
-                // This may be the only copy of the state, so write a final checkpoint to avoid losing changes.
-                if let Some(writer) = writer {
-                    writer.write_final(child_since.unwrap_or_default(), own == LocalState::Released, grace).await;
-                }
-                left
-            });
+            stopping.spawn(async move { instance.running.stop(grace).await });
         }
         let mut left = 0;
         while let Some(ended) = stopping.join_next().await {

@@ -18,7 +18,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost_placement::{Command, Override, State, scheduler::missing_label};
+use outpost_placement::{Command, Hosting, Override, State, scheduler::missing_label};
 use outpost_proto::{
     cluster::v1::{SampleRequest, TransferResponse, handoff_client::HandoffClient, transfer_response::Step},
     id::{Incarnation, ModuleName, NodeId},
@@ -235,13 +235,11 @@ impl StateCheck {
         progress: &mut CheckProgress,
     ) -> Result<bool, StateCheckError> {
         let state = Arc::clone(&self.state.borrow());
-        let Some(owner) = state.assignments.get(shard).filter(|it| it.is_settled()).and_then(|it| it.last_owner())
-        else {
-            return Ok(false);
-        };
-        let node = &owner.process.node;
+        let hosting = state.assignments.get(shard).map(|assignment| &assignment.hosting);
+        let Some(Hosting::Exclusive { owner, active: true, from: None, .. }) = hosting else { return Ok(false) };
+        let node = &owner.node;
         let member = self.members.borrow().get(node).cloned();
-        let Some(member) = member.filter(|it| it.alive && it.generation == owner.process.generation) else {
+        let Some(member) = member.filter(|it| it.alive && it.generation == owner.generation) else {
             return Ok(false);
         };
         let Some((other, own)) = state.nodes.get(node).zip(state.nodes.get(&self.me.node)) else { return Ok(false) };

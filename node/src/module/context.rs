@@ -24,9 +24,7 @@ use tokio::{
 };
 use tokio_util::sync::WaitForCancellationFuture;
 
-use super::{
-    RestartPolicy, Tasks, checkpoint_requests::CheckpointRequests, fence::Fence, shared::SharedValues, tasks::TaskError,
-};
+use super::{RestartPolicy, Tasks, fence::Fence, shared::SharedValues, tasks::TaskError};
 use crate::{
     BoxError,
     call::channel::Channel,
@@ -405,7 +403,6 @@ struct OwnershipState {
     has_application_hooks: AtomicBool,
     /// Names of the jobs registered by this instance.
     jobs: Mutex<Vec<&'static str>>,
-    checkpoints: CheckpointRequests,
     deliveries: DeliverySources,
 }
 
@@ -453,7 +450,6 @@ impl Ownership {
             hooks: Mutex::default(),
             has_application_hooks: AtomicBool::new(false),
             jobs: Mutex::default(),
-            checkpoints: CheckpointRequests::default(),
             deliveries: DeliverySources::default(),
         }))
     }
@@ -472,10 +468,6 @@ impl Ownership {
 
     pub(crate) fn states(&self) -> watch::Receiver<Arc<State>> {
         self.0.state.clone()
-    }
-
-    pub(crate) fn checkpoints(&self) -> &CheckpointRequests {
-        &self.0.checkpoints
     }
 
     pub(crate) fn deliveries(&self) -> &DeliverySources {

@@ -119,14 +119,6 @@ pub enum StartError {
     /// The store is misconfigured or unreachable.
     #[error("failed to open the store (`store.url`): {0}")]
     Store(String),
-    /// The checkpoint storage configured by `checkpoints.url` is unusable.
-    #[error("cannot store checkpoints at {url} (`checkpoints.url`): {error}")]
-    Checkpoints {
-        /// The configured URL, with credentials removed.
-        url: String,
-        /// The underlying error message.
-        error: String,
-    },
     /// This version of a module is incompatible with the version running in the cluster.
     #[error(
         "this version of the application is incompatible with the cluster: {problems}. Make the change backward \

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use outpost_placement::{HostingKind, ReplicaCount, StateClass};
+use outpost_placement::{HostingKind, ReplicaCount};
 use outpost_proto::{
     graph::path,
     id::{ModuleName, ParseModuleNameError},
@@ -54,9 +54,6 @@ impl Module {
         if self.states.len() > 1 {
             errors.push(ProgramError::MultipleStates(name.clone()));
         }
-        if class == StateClass::Checkpointed && self.states.is_empty() {
-            errors.push(ProgramError::MissingState(name.clone()));
-        }
         let mut values = self.budget.errors();
         values.extend(self.option_errors());
         if let HostingKind::Replicated(ReplicaCount::Exactly(hosts)) = self.kind
@@ -65,12 +62,6 @@ impl Module {
             values.push((
                 "replicated",
                 format!("the number of hosts must be between 1 and {}, got {hosts}", ReplicaCount::MAX),
-            ));
-        }
-        if class == StateClass::Checkpointed && self.checkpoint_every().is_zero() {
-            values.push((
-                "StateClass::Checkpointed",
-                "the checkpoint interval `every` must be greater than zero".to_owned(),
             ));
         }
         for (key, problem) in values {
@@ -180,9 +171,6 @@ pub enum ProgramError {
          combine them into one type or split the module in two"
     )]
     MultipleStates(ModuleName),
-    /// A module is checkpointed, but its factory has no `State` parameter.
-    #[error("module `{0}` is checkpointed but has no state to checkpoint; add a `State` parameter to its factory")]
-    MissingState(ModuleName),
     /// A module option has an invalid value.
     #[error("invalid `{key}` for module `{module}`: {problem}")]
     InvalidValue {

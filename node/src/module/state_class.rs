@@ -1,18 +1,14 @@
 //! State classes, which define the durability guarantees for a module's state.
 
-use std::time::Duration;
-
 /// Determines what happens to a module's state when the module moves or its node crashes.
 ///
 /// Set the class with [`Module::state`](crate::Module::state).
 ///
 /// ```
-/// use std::time::Duration;
-///
 /// use outpost::{Module, StateClass};
 ///
-/// fn checkpoint_every_second(orders: Module) -> Module {
-///     orders.state(StateClass::Checkpointed { every: Duration::from_secs(1) })
+/// fn with_own_database(orders: Module) -> Module {
+///     orders.state(StateClass::Durable)
 /// }
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,14 +24,6 @@ pub enum StateClass {
     /// This is the default if the factory takes [`State`](crate::State) or [`Entities`](crate::Entities). If it takes
     /// neither, only the cached responses of the module's `DEDUPE` methods are transferred.
     Ephemeral,
-    /// The state moves with the module, and is also checkpointed after each move and at a regular interval.
-    ///
-    /// Checkpoints are written to the store or to `checkpoints.url`. A crash only loses the changes made since the last
-    /// checkpoint.
-    Checkpointed {
-        /// The interval between checkpoints. Must be greater than zero.
-        every: Duration,
-    },
     /// The state is persisted in a database. Acknowledged changes survive a crash, and writes from a stale owner or
     /// another cluster are rejected.
     ///

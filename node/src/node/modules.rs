@@ -162,7 +162,6 @@ fn runnables(
             state: module.states.first().cloned(),
             store: if module.uses_store() { store.cloned() } else { None },
             class: module.class(),
-            checkpoint_every: module.checkpoint_every(),
             supervisor: Arc::clone(&entry.supervisor),
             declared: Arc::new(DeclaredCalls { module: name.clone(), calls: program.calls[name].clone() }),
             slots: slots.collect(),

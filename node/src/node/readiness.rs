@@ -2,7 +2,7 @@
 //!
 //! During a rollout, the orchestrator stops the next old node as soon as a new one is ready. A new node usually hosts
 //! few modules, so a mistake such as a wrong password would otherwise go unnoticed until the last old node was gone. To
-//! catch this early, the node first writes to the store and the checkpoint store, and runs each factory once.
+//! catch this early, the node first writes to the store and runs each factory once.
 //!
 //! **Invariant:** a failed check only blocks readiness if another running node passes the same check. This ensures that
 //! nodes still become ready on a first start, after a full cluster restart, and during a rollout that fixes a broken
@@ -12,14 +12,12 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use outpost_placement::{
-    Hosting, HostingKind, KnownStore, Node as Record, State, StateClass, StateLocation, peer::Peer as _,
-    scheduler::missing_label,
+    Hosting, HostingKind, KnownStore, Node as Record, State, StateLocation, peer::Peer as _, scheduler::missing_label,
 };
 use outpost_proto::{
     id::{Incarnation, ModuleName},
     keys::labels,
 };
-use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep},
@@ -27,7 +25,7 @@ use tokio::{
 
 use crate::{
     membership::{Members, Membership, NotReadyReason},
-    migration::{Checkpoints, DriverCommand},
+    migration::DriverCommand,
     server::{ClusterHandle, NodeInfo},
     store::node_store::NodeStore,
     supervision::Supervisor,
@@ -51,10 +49,6 @@ pub(super) struct Readiness {
     pub(super) membership: Membership,
     pub(super) info: Arc<NodeInfo>,
     pub(super) store: Option<Arc<NodeStore>>,
-    pub(super) checkpoints: Checkpoints,
-    /// The last error from writing a test checkpoint, or an empty string during the first attempt. `None` once an
-    /// attempt has succeeded or if the program does not use checkpoints.
-    pub(super) checkpoint_error: Mutex<Option<String>>,
     /// Whether `store.url` is empty, in which case the store is a file in the node's data directory.
     pub(super) has_default_store: bool,
     /// Channel for asking the driver to run a factory, or `None` if `health.check_modules` is disabled.
@@ -73,8 +67,7 @@ impl Readiness {
     /// passed.
     pub(super) async fn run(self) {
         let attempts = async {
-            let factories = join_all(self.info.supervisors().map(|supervisor| self.try_until_started(supervisor)));
-            tokio::join!(factories, self.try_checkpoints());
+            join_all(self.info.supervisors().map(|supervisor| self.try_until_started(supervisor))).await;
             // Never complete, so that only `wait_for_checks` decides when the node is ready.
             std::future::pending().await
         };
@@ -140,14 +133,8 @@ impl Readiness {
             let module = supervisor.module();
             needs_store |= own.modules.get(module).is_some_and(|declared| declared.uses_store);
             let starts = supervisor.starts();
-            let error = if self.driver.is_some() && !starts.has_succeeded {
-                Some(starts.failure.unwrap_or_default())
-            } else if own.modules.get(module).is_some_and(|declared| declared.state == StateClass::Checkpointed) {
-                self.checkpoint_error.lock().clone()
-            } else {
-                None
-            };
-            if let Some(error) = error {
+            if self.driver.is_some() && !starts.has_succeeded {
+                let error = starts.failure.unwrap_or_default();
                 pending_checks.push(PendingCheck {
                     reason: NotReadyReason { module: Some(module.clone()), error },
                     is_blocking: self.is_served_elsewhere(&state, &members, module),
@@ -217,20 +204,6 @@ impl Readiness {
     fn runs_elsewhere(&self, members: &Members, process: &Incarnation) -> bool {
         let member = members.get(&process.node);
         process.node != self.me.node && member.is_some_and(|it| it.alive && it.generation == process.generation)
-    }
-
-    /// Writes a test checkpoint, retrying with exponential backoff until it succeeds.
-    async fn try_checkpoints(&self) {
-        if self.checkpoint_error.lock().is_none() {
-            return;
-        }
-        let mut attempts = 0;
-        while let Err(error) = self.checkpoints.probe().await {
-            *self.checkpoint_error.lock() = Some(format!("{error} (see `checkpoints.url` and `store.url`)"));
-            attempts += 1;
-            sleep(BACKOFF.delay(attempts)).await;
-        }
-        *self.checkpoint_error.lock() = None;
     }
 
     /// Runs a module's factory, retrying with exponential backoff until it succeeds.

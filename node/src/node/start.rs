@@ -11,7 +11,6 @@ use std::{
 use futures_util::FutureExt as _;
 use outpost_placement::Notice;
 use outpost_proto::id::ModuleName;
-use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::JoinSet,
@@ -43,7 +42,7 @@ use crate::{
     executor::Standby,
     host::{dedupe::cache::DedupeLimits, local::TonicService},
     machine::{ClusterClock, Runtimes, TcpListener},
-    migration::{Checkpoints, DriverCommand, DriverDeps, LocalityPreference, ModuleDriver, ModuleRuntime, StateCheck},
+    migration::{DriverCommand, DriverDeps, LocalityPreference, ModuleDriver, ModuleRuntime, StateCheck},
     module::{Limits, Program, Resources, StartError, build_resources},
     observe::{
         app_metrics::Metrics,
@@ -368,7 +367,6 @@ impl<'a> Startup<'a> {
             lease: cluster.lease.term.clone(),
             lease_end: Arc::clone(&cluster.lease.end),
             offers: Arc::clone(&cluster.offers),
-            checkpoints: self.checkpoints(cluster),
             resources,
             topics: Arc::clone(&self.topics),
             externals: Arc::clone(&modules.externals),
@@ -514,17 +512,6 @@ impl<'a> Startup<'a> {
         Ok(())
     }
 
-    fn checkpoints(&self, cluster: &Cluster) -> Checkpoints {
-        let settings = &self.settings;
-        let max_state = settings.cluster.max_state_size.bytes();
-        Checkpoints::new(
-            self.storage.checkpoints.clone(),
-            cluster.log.current_state().lineage().to_owned(),
-            max_state,
-            settings.checkpoints.timeout.get(),
-        )
-    }
-
     /// Starts the checks that keep the node unready until it is able to replace a running node.
     ///
     /// The checks are skipped if there is no health listener, since only an orchestrator's probe would see the result.
@@ -532,15 +519,12 @@ impl<'a> Startup<'a> {
         if self.settings.health.listen.is_none() {
             return;
         }
-        let has_checkpoints = self.app.modules.iter().any(|module| !module.checkpoint_every().is_zero());
         let readiness = Readiness {
             me: cluster.me.clone(),
             view: cluster.view.clone(),
             membership: cluster.membership.clone(),
             info: self.info(),
             store: self.storage.store.clone(),
-            checkpoints: self.checkpoints(cluster),
-            checkpoint_error: Mutex::new(has_checkpoints.then(String::new)),
             has_default_store: self.settings.store.url.expose().is_empty(),
             driver: self.settings.health.check_modules.then(|| driver_commands.clone()),
         };

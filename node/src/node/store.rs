@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use outpost_placement::{Command, KnownStore, State, StateClass, StoreReachability};
+use outpost_placement::{Command, KnownStore, State, StoreReachability};
 use outpost_proto::id::Incarnation;
 use tokio::time::{sleep, timeout};
 
@@ -10,7 +10,6 @@ use super::app::App;
 use crate::{
     config::Settings,
     consensus::Log,
-    migration::CheckpointStore,
     module::StartError,
     server::NodeInfo,
     store::{
@@ -29,7 +28,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// produce a different error.
 const ERROR_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The storage backends for durable state and checkpoints.
+/// The node's database, and the durable store that is built on it.
 pub(super) struct StorageBackends {
     /// The database, or `None` if the node has no use for it or none is configured.
     pub(super) database: Option<Arc<StoreDatabase>>,
@@ -37,7 +36,6 @@ pub(super) struct StorageBackends {
     pub(super) store: Option<Arc<NodeStore>>,
     /// Whether any module uses the durable store.
     is_needed: bool,
-    pub(super) checkpoints: Arc<dyn CheckpointStore>,
 }
 
 impl StorageBackends {
@@ -47,9 +45,7 @@ impl StorageBackends {
     /// Returns an error if a URL is invalid, or if a standalone node has durable modules but no store.
     pub(super) fn new(app: &App, settings: &Settings) -> Result<Self, StartError> {
         let durable = app.modules.iter().find(|module| module.uses_store());
-        let is_checkpointed = app.modules.iter().any(|module| module.class() == StateClass::Checkpointed);
-        let object_url = &settings.checkpoints.url;
-        let is_used = durable.is_some() || (is_checkpointed && object_url.is_empty()) || settings.is_diskless();
+        let is_used = durable.is_some() || settings.is_diskless();
         let location = if is_used {
             StoreLocation::of(settings).map_err(|error| StartError::Store(error.to_string()))?
         } else {
@@ -65,25 +61,14 @@ impl StorageBackends {
                 module.name
             )));
         }
-        if is_checkpointed && let Some(risk) = checkpoint_warning(settings) {
-            tracing::warn!("{risk}");
-        }
         let timeout = settings.store.timeout.get();
         let database =
             location.map(|location| Arc::new(StoreDatabase::new(location, timeout, Arc::clone(&app.store_faults))));
-        let checkpoints = match &database {
-            // Durable modules need this too, to read checkpoints written by an earlier, checkpointed version.
-            _ if (is_checkpointed || durable.is_some()) && !object_url.is_empty() => {
-                <dyn CheckpointStore>::at(object_url)?
-            }
-            Some(database) => <dyn CheckpointStore>::in_store(Arc::clone(database)),
-            None => <dyn CheckpointStore>::in_memory(),
-        };
         let store = match &database {
             Some(database) if durable.is_some() => Some(Arc::new(NodeStore::new(Arc::clone(database), settings))),
             _ => None,
         };
-        Ok(Self { database, store, is_needed: durable.is_some(), checkpoints })
+        Ok(Self { database, store, is_needed: durable.is_some() })
     }
 
     /// Connects to the store and returns its identity for the node's registration, or `None` if no module needs a
@@ -274,29 +259,5 @@ async fn announce_losses(store: &NodeStore, log: &Log, me: &Incarnation, info: &
         while log.propose_own(command.clone()).await.is_err() {
             sleep(RETRY_AFTER).await;
         }
-    }
-}
-
-/// Returns a warning if checkpoints written with these settings might not be found after a restart or failover.
-fn checkpoint_warning(settings: &Settings) -> Option<&'static str> {
-    let url = if settings.checkpoints.url.is_empty() { settings.store.url.expose() } else { &settings.checkpoints.url };
-    let has_disk = settings.node.data_dir.is_some();
-    if url.starts_with("memory:") || url == "sqlite::memory:" || (url.is_empty() && !has_disk) {
-        Some(
-            "checkpoints are stored in memory and will be lost when the process exits; set `node.data_dir`, or \
-             `store.url` in a cluster",
-        )
-    } else if url.is_empty() && settings.cluster.has_seeds() {
-        Some(
-            "checkpoints are stored locally, so checkpointed modules will lose their state if this node crashes; set \
-             `store.url` to a database that all nodes can reach",
-        )
-    } else if !has_disk && !settings.cluster.has_seeds() && !settings.is_diskless() {
-        Some(
-            "checkpoints will be ignored after a restart because this node will create a new cluster; set \
-             `cluster.secret` or `node.data_dir`",
-        )
-    } else {
-        None
     }
 }

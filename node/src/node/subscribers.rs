@@ -5,7 +5,6 @@ use std::{
     sync::Arc,
 };
 
-use outpost_placement::StateClass;
 use outpost_proto::{admin::v1::Subscriber, id::ModuleName, options};
 
 use super::app::App;
@@ -14,7 +13,7 @@ use crate::{
         channel::DeclaredCalls,
         shard::key_field::{KeyReader, ShardLookup},
     },
-    delivery::routes::{OutboxRoutes, ReceiverModule},
+    delivery::routes::OutboxRoutes,
     module::{Module, Program},
     store::dialect::Dialect,
 };
@@ -80,9 +79,8 @@ pub(super) fn routes(module: &Module, app: &App, program: &Program, dialect: Opt
     let mut transactional = BTreeSet::new();
     let mut reply_fallbacks = BTreeMap::new();
     for module in &app.modules {
-        let is_checkpointed = module.class() == StateClass::Checkpointed;
         for service in &module.services {
-            receivers.insert(service.clone(), ReceiverModule { module: module.name.clone(), is_checkpointed });
+            receivers.insert(service.clone(), module.name.clone());
             // Invalid descriptors are reported at startup, so they can be skipped here.
             let Some(set) = module.descriptors_of(service) else { continue };
             if module.has_durable_entities() {

@@ -129,21 +129,15 @@ impl NodeInfo {
         self.supervisors().map(Arc::as_ref).filter(|supervisor| supervisor.has_problem(Problem::Unreadable))
     }
 
-    /// Returns the number of instances on this node that have lost state.
-    pub(crate) fn losses(&self) -> usize {
-        self.supervisors().map(|supervisor| supervisor.losses()).sum()
-    }
-
     /// Returns the supervision status of every module that is or was hosted on this node, sorted by name.
     pub(crate) fn supervised(&self) -> Vec<admin::SupervisedModule> {
         let hosting = self.hosted_modules();
-        let instances = self.hosting();
         let mut modules = Vec::new();
         for supervisor in self.supervisors() {
             let hosted = hosting.get(supervisor.module());
             if hosted.is_some() || supervisor.has_history() {
                 let state = hosted.map_or("elsewhere", |hosted| hosted.state.as_str());
-                modules.push(supervisor.describe(state, &instances));
+                modules.push(supervisor.describe(state));
             }
         }
         modules.sort_by(|a, b| a.name.cmp(&b.name));

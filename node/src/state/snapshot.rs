@@ -30,8 +30,7 @@ use crate::{BoxError, host::entity_admin::EntityAdmin};
 ///
 /// A module receives its state through a [`State<T>`] parameter of its factory, initialized with `T::default()`. When
 /// the module moves, the old instance writes a snapshot and the new instance restores it, while calls to both are
-/// paused. After a crash, a [checkpointed](crate::StateClass::Checkpointed) module is restored from its most recent
-/// checkpoint.
+/// paused.
 ///
 /// ```
 /// use outpost::{BoxError, Snapshot, SnapshotReader, SnapshotWriter};
@@ -75,8 +74,8 @@ pub trait Snapshot: Default + Send + Sync + 'static {
     /// It must read the entire snapshot, because leftover bytes are treated as an error.
     ///
     /// Implementations must not have side effects outside of `self`. Outpost also calls this method on a temporary
-    /// value that was never passed to a factory, in order to verify a checkpoint before storing it and to check
-    /// compatibility before a node with a new version becomes ready.
+    /// value that was never passed to a factory, in order to check compatibility before a node with a new version
+    /// becomes ready.
     ///
     /// # Errors
     /// If this method returns an error, the module does not start serving on this node.

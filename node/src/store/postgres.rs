@@ -44,7 +44,7 @@ use connections::{ConnectionPool, PipelinedConnection};
 use primary::Primary;
 pub(super) use server::{PgServer, UrlError};
 
-/// Number of connections for scans, checkpoints and operator commands.
+/// Number of connections for scans and operator commands.
 const POOL_SIZE: usize = 4;
 
 type PgParameter<'a> = (&'a (dyn ToSql + Sync), Type);

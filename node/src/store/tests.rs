@@ -1,6 +1,5 @@
 use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use outpost_proto::{
     id::{Incarnation, ModuleName, NodeId, Timestamp},
     shard::{HashRange, Key},
@@ -10,7 +9,6 @@ use tokio::sync::Notify;
 
 use super::{
     batch::{BatchPosition, CommitMarker, CommitResult, EntityChange, Row, WriteBatch},
-    checkpoints::CheckpointTable,
     condition::StoreIdentity,
     database::StoreDatabase,
     dialect::Dialect,
@@ -184,20 +182,4 @@ async fn expiry_deletes_only_old_responses_of_own_cluster() {
     assert_eq!(expiry.run_pass(Timestamp(100)).await, ExpiryStatus::UpToDate);
     let left = database.query("SELECT at_ms FROM outpost_answers ORDER BY at_ms", Vec::new()).await.unwrap();
     assert_eq!(left.into_iter().map(|mut row| row.number()).collect::<Vec<_>>(), [6, 20]);
-}
-
-#[tokio::test]
-async fn multipart_checkpoint_round_trips_and_deletes_cleanly() {
-    let database = database(Arc::new(SqliteEngine::new(None)));
-    let table = CheckpointTable::new(Arc::clone(&database));
-    let chunks = [3, 0, 5 << 19, 1 << 19].map(|size| (0..size).map(|at| (at % 251) as u8).collect::<Bytes>());
-    for name in ["1", "2"] {
-        table.write("blue/cart", name, chunks.to_vec(), Timestamp(7)).await.unwrap();
-    }
-    table.write("blue/cart.1", "1", vec![Bytes::from("x")], Timestamp(7)).await.unwrap();
-    table.delete("blue/cart", "1").await.unwrap();
-    assert_eq!(table.list(Some("blue/cart"), 10).await.unwrap(), [("blue/cart".to_owned(), "2".to_owned())]);
-    assert!(table.read("blue/cart", "2").await.unwrap() == (chunks.concat().into(), Timestamp(7)));
-    let mut rows = database.query("SELECT count(*) FROM outpost_checkpoints", Vec::new()).await.unwrap();
-    assert_eq!(rows[0].number(), 5);
 }

@@ -26,8 +26,6 @@ pub(crate) enum Problem {
     StoreUnreachable,
     /// Store operations are failing for some entity keys.
     Store,
-    /// Checkpoints cannot be written.
-    Checkpoint,
     /// An entity's stored reminders cannot be decoded.
     CorruptEntity,
     /// An index cannot be built, for example because two entities have the same unique value.
@@ -56,7 +54,6 @@ impl Problem {
         Self::Fence,
         Self::StoreUnreachable,
         Self::Store,
-        Self::Checkpoint,
         Self::CorruptEntity,
         Self::Index,
         Self::Query,
@@ -87,7 +84,6 @@ impl Problem {
             Self::Fence => "fence",
             Self::StoreUnreachable => "store-unreachable",
             Self::Store => "store",
-            Self::Checkpoint => "checkpoint",
             Self::CorruptEntity => "corrupt-entity",
             Self::Index => "index",
             Self::Query => "query",

@@ -36,7 +36,7 @@ use crate::{
         shard::Shard,
     },
     machine::{Threads, clock},
-    membership::{InstanceReport, ModuleHealth, Symptom},
+    membership::{ModuleHealth, Symptom},
 };
 
 /// A module's current budget, together with the limiter, executor, and pool that enforce it.
@@ -75,8 +75,6 @@ struct SupervisorState {
     history: IncidentHistory,
     problems: ActiveProblems,
     starts: FactoryStats,
-    /// Number of instances that have lost state on this node.
-    losses: usize,
     /// Supervision state of the module and each of its shards.
     statuses: BTreeMap<ModuleName, ShardStatus>,
     /// Start of the current one-minute window, and the total stall time within it.
@@ -90,8 +88,6 @@ struct ShardStatus {
     down: bool,
     /// Why the instance is not serving, if it has failed or cannot start.
     failure: Option<String>,
-    /// The last time the checkpoint was known to be up to date. Initially, this is when the instance started serving.
-    checkpointed_at: Option<Tick>,
     /// Why the instance should be moved to another node.
     avoid_reason: String,
 }
@@ -367,24 +363,10 @@ impl Supervisor {
         self.present.load(Ordering::Relaxed) & problem.bit() != 0
     }
 
-    /// Resets the shard's checkpoint age. Called when its checkpoint is up to date, and when it starts serving.
-    pub(crate) fn reset_checkpoint_age(&self, shard: &ModuleName) {
-        let (mut record, now) = self.record();
-        record.of(shard).checkpointed_at = Some(now);
-    }
-
-    /// Reports that an instance stopped without saving its state, even though its state class requires it to.
-    ///
-    /// If this happens during shutdown, the process exit code reflects the loss.
+    /// Reports that the module's database has lost acknowledged changes.
     pub(crate) fn state_lost(&self, shard: &ModuleName, text: &str) {
         tracing::error!(module = %shard, "module state was lost: {text}");
-        self.record().0.losses += 1;
         self.note(Incident::StateLost, "", &format!("{} lost state: {text}", subject(shard)));
-    }
-
-    /// Returns the number of times [`Supervisor::state_lost`] has been called.
-    pub(crate) fn losses(&self) -> usize {
-        self.record().0.losses
     }
 
     /// Returns a failure reason if most of the shard's recent calls have panicked.
@@ -511,7 +493,6 @@ impl Supervisor {
         let (mut record, now) = self.record();
         let status = record.of(shard);
         status.down = false;
-        status.checkpointed_at = None;
         status.escalation.recovered(now);
     }
 
@@ -614,13 +595,8 @@ impl Supervisor {
 
     /// Returns the module's supervision status for the admin API.
     ///
-    /// The instance state is reported as `state` unless the module has failed or is restarting. `hosting` contains all
-    /// instances on the node.
-    pub(crate) fn describe(
-        &self,
-        state: &str,
-        hosting: &BTreeMap<ModuleName, InstanceReport>,
-    ) -> admin::SupervisedModule {
+    /// The instance state is reported as `state` unless the module has failed or is restarting.
+    pub(crate) fn describe(&self, state: &str) -> admin::SupervisedModule {
         let active_budget = self.active_budget.borrow().clone();
         let backlogs = self.info.whole.leaves().iter().flat_map(|shard| shard.usage().deliveries.backlogs()).collect();
         let limit = self.limit();
@@ -631,11 +607,7 @@ impl Supervisor {
             (true, false) => "restarting",
             (false, _) => state,
         };
-        // Skip shards that have left the node, since a late checkpoint may have set their timestamp again.
-        let statuses = record.statuses.iter().filter(|(shard, _)| hosting.contains_key(*shard));
-        let checkpointed_at = statuses.filter_map(|(_, status)| status.checkpointed_at).min();
         admin::SupervisedModule {
-            checkpoint_age_ms: checkpointed_at.map(|at| (now - at).as_millis() as u64),
             name: self.module().to_string(),
             state: state.to_owned(),
             consecutive_failures: record

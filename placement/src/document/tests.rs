@@ -286,10 +286,8 @@ impl FakeCluster {
                 cordoned: false,
                 condition: NodeCondition::Ready,
                 may_discard_state: false,
-                checkpoints_since: None,
                 store_problem: None,
                 must_release_store: false,
-                is_known: true,
                 modules: std::sync::Arc::new(
                     modules
                         .iter()

@@ -20,13 +20,11 @@ pub enum MoveCommand {
         move_id: u64,
         from: Incarnation,
     },
-    /// Run the module's activation hooks for this epoch. If `restore` is set, no state was handed over and the latest
-    /// checkpoint is loaded first.
+    /// Run the module's activation hooks for this epoch.
     Activate {
         module: ModuleName,
         id: InstanceId,
         epoch: Epoch,
-        restore: bool,
     },
     /// Start admitting calls. An exclusive module admits calls only while the lease for `term` is valid. `own` is the
     /// epoch exposed to the module.
@@ -98,12 +96,8 @@ pub enum MoveEvent {
     Copied { module: ModuleName, id: InstanceId },
     /// The instance has received the complete state (`bytes` in total), and the source has released the module.
     Released { module: ModuleName, id: InstanceId, move_id: u64, bytes: u64, release: Release },
-    Activated {
-        module: ModuleName,
-        id: InstanceId,
-        /// Human-readable description of the changes missing from the restored checkpoint.
-        loss: Option<String>,
-    },
+    /// The activation hooks succeeded.
+    Activated { module: ModuleName, id: InstanceId },
     /// The instance is being sealed and has closed its gate, so new calls are now queued.
     Closed { module: ModuleName, id: InstanceId },
     /// The target will not receive the complete state. Either the target disconnected or failed to load the state, or

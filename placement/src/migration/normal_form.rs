@@ -45,7 +45,7 @@ impl MigrationCore {
         *reconciled_index = 0;
         assigned.clear();
         let mut counters = CounterRefs::default();
-        for Instance { id, phase, content, hooks: _, needs_confirmation: _, release_denied, loss: _, own, children } in
+        for Instance { id, phase, content, hooks: _, needs_confirmation: _, release_denied, own, children } in
             instances.values_mut()
         {
             *id = 0;

@@ -4,10 +4,10 @@
 //! log. The proposal might still be applied, in which case the shards would miss any writes that the parent made in the
 //! meantime.
 
-use outpost_proto::id::{Epoch, ModuleName};
+use outpost_proto::id::ModuleName;
 
 use super::{Instance, InstanceContent, InstancePhase, MigrationCore, MoveCommand, Uptime};
-use crate::{Assignment, AssignmentChange, Move, State};
+use crate::{Assignment, AssignmentChange, Move};
 
 impl MigrationCore {
     /// Advances the module's split, if one is in progress on this node.
@@ -48,24 +48,6 @@ impl MigrationCore {
             commands.push(MoveCommand::Propose { module: module.clone(), expect, change, reason });
         }
         is_divided
-    }
-
-    /// Returns the parent's epoch if `shard` received its state from a split and has not opened its gate yet.
-    ///
-    /// The parent has already stopped, so the shard is the only instance that can write a final checkpoint.
-    pub fn child_since(&self, shard: &ModuleName, state: &State) -> Option<Epoch> {
-        let instance = self.instances.get(shard)?;
-        let is_moving = state.assignments.get(shard)?.movement().is_some();
-        match (&instance.phase, &instance.content) {
-            (
-                InstancePhase::Ready
-                | InstancePhase::Activating { .. }
-                | InstancePhase::AwaitingRetry { .. }
-                | InstancePhase::Held { .. },
-                InstanceContent::Complete { epoch, .. },
-            ) if !is_moving => Some(*epoch),
-            _ => None,
-        }
     }
 
     /// Promotes the children of a completed split to shard instances.

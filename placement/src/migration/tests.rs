@@ -137,7 +137,7 @@ impl TwoNodeCluster {
                 let (target, id) = self.fills[&move_id].clone();
                 return (target.to_string(), vec![released(id, move_id)]);
             }
-            MoveCommand::Activate { module, id, .. } => vec![MoveEvent::Activated { module, id, loss: None }],
+            MoveCommand::Activate { module, id, .. } => vec![MoveEvent::Activated { module, id }],
             MoveCommand::Split { module, id, move_id, .. } => {
                 vec![MoveEvent::Closed { module, id }, divided(id, move_id)]
             }
@@ -173,9 +173,7 @@ fn describe(command: &MoveCommand) -> String {
         MoveCommand::Open { epoch, own, .. } if own < epoch => format!("open {epoch}, as {own}"),
         MoveCommand::Open { epoch, .. } => format!("open {epoch}"),
         MoveCommand::Fill { from, .. } => format!("fill from {}", from.node),
-        MoveCommand::Activate { epoch, restore, .. } => {
-            format!("activate {epoch}{}", if *restore { ", restore" } else { "" })
-        }
+        MoveCommand::Activate { epoch, .. } => format!("activate {epoch}"),
         MoveCommand::Close { .. } => "close".to_owned(),
         MoveCommand::Seal { .. } => "seal".to_owned(),
         MoveCommand::Split { .. } => "divide".to_owned(),
@@ -222,34 +220,6 @@ fn move_starts_target_before_sealing_source() {
         expected.extend(["b: open 2", "b: moved", "a: retire"]);
         assert_eq!(world.done, expected);
         assert_eq!((world.stage("a"), world.stage("b")), (None, Some(InstanceStage::Serving)));
-    }
-}
-
-#[test]
-fn checkpoint_handover_covers_the_time_without_an_owner() {
-    for (class, expected) in [(StateClass::Checkpointed, true), (StateClass::Ephemeral, false)] {
-        let mut world = TwoNodeCluster::owned_by_a_of(class);
-        let handovers =
-            |world: &TwoNodeCluster| ["a", "b"].map(|name| world.cores[&node(name)].has_checkpoint_handover());
-        let (source, _) = world.cores[&node("a")].instance_of(&cart()).unwrap();
-        world.change(to_b());
-        let move_id = world.state.assignments[&cart()].movement().unwrap().id;
-        let (_, id) = started(&world.reconcile("b"));
-        world.on("b", MoveEvent::Started { module: cart(), id, hooks: true });
-        assert_eq!(handovers(&world), [false, false]);
-
-        world.on("b", MoveEvent::Copied { module: cart(), id });
-        world.change(AssignmentChange::Handover);
-        world.reconcile("a");
-        assert_eq!(handovers(&world), [false, expected], "a sealed source can still write a final checkpoint");
-        world.on("a", MoveEvent::Installed { module: cart(), id: source, move_id });
-        world.on("b", released(id, move_id));
-        assert_eq!(handovers(&world), [expected, expected]);
-        world.on("b", MoveEvent::Activated { module: cart(), id, loss: None });
-        assert_eq!(handovers(&world), [expected, false]);
-        world.change(AssignmentChange::Moved { bytes: 3, waited_us: 0 });
-        world.reconcile("a");
-        assert_eq!(handovers(&world), [false, false]);
     }
 }
 
@@ -517,7 +487,7 @@ fn source_retries_activation_of_returned_module() {
         assert_eq!(describe_all(&world.reconcile("a")), ["activate 3"]);
     }
     assert_eq!(
-        describe_all(&world.on("a", MoveEvent::Activated { module: cart(), id: source, loss: None })),
+        describe_all(&world.on("a", MoveEvent::Activated { module: cart(), id: source })),
         ["open 3", "activated"]
     );
 }
@@ -605,18 +575,6 @@ fn failover_discards_unreleased_copy() {
 }
 
 #[test]
-fn checkpoint_is_restored_only_without_handed_over_state() {
-    let mut world = TwoNodeCluster::of(StateClass::Checkpointed);
-    world.change(AssignmentChange::Assign(incarnation("a")));
-    world.settle();
-    assert_eq!(world.done, ["a: start", "a: activate 1, restore", "a: activated", "a: open 1"]);
-    world.done.clear();
-    world.change(to_b());
-    world.settle();
-    assert!(!world.done.iter().any(|done| done.contains("restore")), "{:?}", world.done);
-}
-
-#[test]
 fn only_the_first_owner_in_the_store_waits_for_the_log() {
     let mut world = TwoNodeCluster::of(StateClass::Durable);
     world.change(AssignmentChange::Assign(incarnation("a")));
@@ -631,15 +589,13 @@ fn only_the_first_owner_in_the_store_waits_for_the_log() {
 
 #[test]
 fn state_entering_store_is_served_only_after_log_commit() {
-    for before in [StateClass::Ephemeral, StateClass::Checkpointed] {
-        let mut world = TwoNodeCluster::of_versions(before, StateClass::Durable);
-        world.change(AssignmentChange::Assign(incarnation("a")));
-        world.settle();
-        world.change(to_b());
-        world.settle();
-        world.done.retain(|done| done.starts_with('b'));
-        assert_eq!(world.done, ["b: start", "b: fill from a", "b: hand over", "b: moved", "b: open 2"]);
-    }
+    let mut world = TwoNodeCluster::of_versions(StateClass::Ephemeral, StateClass::Durable);
+    world.change(AssignmentChange::Assign(incarnation("a")));
+    world.settle();
+    world.change(to_b());
+    world.settle();
+    world.done.retain(|done| done.starts_with('b'));
+    assert_eq!(world.done, ["b: start", "b: fill from a", "b: hand over", "b: moved", "b: open 2"]);
 }
 
 #[test]

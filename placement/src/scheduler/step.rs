@@ -4,10 +4,7 @@ use std::collections::BTreeSet;
 
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 
-use super::{
-    FilterReason, NodeCondition, NodeSchedulingInfo, PlacementProblem, Plan, context::SchedulingContext,
-    targets::Targets,
-};
+use super::{NodeCondition, NodeSchedulingInfo, PlacementProblem, Plan, context::SchedulingContext, targets::Targets};
 use crate::{
     assignment::{Assignment, AssignmentChange, Hosting, Move, MoveCause},
     spec::{HostingKind, ReplicaCount, StateClass},
@@ -190,17 +187,7 @@ impl StepPlanner<'_, '_> {
 
     /// Fails the module over to a new owner after the previous owner has stopped serving.
     fn fail_over(&mut self, owner: &Incarnation) {
-        if let Some(reason) = self.checkpoint_wait_reason() {
-            return self.unplaced(vec![reason]);
-        }
-        // Prefer the node that has the latest checkpoint. If it is not the target, a later plan moves the module along
-        // with its state.
-        let may_host = |checkpoint_holder: &Incarnation| {
-            let filter_reason = self.context.filter_reason(self.module, &checkpoint_holder.node, true);
-            self.context.info.runs(checkpoint_holder)
-                && matches!(filter_reason, None | Some(FilterReason::Draining | FilterReason::Avoided(_)))
-        };
-        let Some(to) = self.checkpoint_holder().filter(may_host).or_else(|| self.target()) else {
+        let Some(to) = self.target() else {
             let node = &owner.node;
             let mut reasons = self.with_rejections(format!("previous host {node} is no longer serving"));
             // An unplaceable module keeps its previous node as its target, so that node is missing from the list above.
@@ -215,34 +202,6 @@ impl StepPlanner<'_, '_> {
         self.change(AssignmentChange::Assign(to), format!("{} {status}", owner.node));
     }
 
-    /// If the module's latest checkpoint exists on only one node, returns that node's current incarnation.
-    fn checkpoint_holder(&self) -> Option<Incarnation> {
-        let assignment = self.context.assignment(self.module)?;
-        let last =
-            assignment.last_owner().filter(|_| self.context.state(self.module) == StateClass::Checkpointed)?.process;
-        let since = self.context.info.nodes.get(&last.node)?.checkpoints_since?;
-        self.context.info.incarnation(&last.node).filter(|_| last.generation >= since)
-    }
-
-    /// Returns a message if failover must wait for the node that holds the module's latest checkpoint.
-    ///
-    /// This applies if the node is down but is not known to have crashed, in which case it is expected to come back.
-    fn checkpoint_wait_reason(&self) -> Option<String> {
-        let node = self.checkpoint_holder()?.node;
-        let info = self.context.info.nodes.get(&node)?;
-        let is_expected = match info.condition {
-            NodeCondition::Left => true,
-            NodeCondition::Unresponsive => !info.is_known,
-            NodeCondition::Ready | NodeCondition::Draining => false,
-        };
-        is_expected.then(|| {
-            format!(
-                "waiting for {node}, which has the only copy of the latest checkpoint; start the node, or discard the \
-                 state with `outpost node drain {node} --discard-state`"
-            )
-        })
-    }
-
     /// Waits for the lease of an unreachable owner to expire, since the owner might still be serving.
     fn wait_for(&mut self, owner: &Incarnation, moving: Option<&Move>) {
         if let Some(moving) = moving
@@ -250,10 +209,7 @@ impl StepPlanner<'_, '_> {
         {
             self.abort(moving);
         }
-        let mut reasons = vec![self.lease_wait_reason(owner)];
-        // Only the leader observes lease expiry, but any node can serve a status request, so report this here as well.
-        reasons.extend(self.checkpoint_wait_reason());
-        self.unplaced(reasons);
+        self.unplaced(vec![self.lease_wait_reason(owner)]);
     }
 
     /// Returns a message explaining that failover is waiting for the lease of `host` to expire.

@@ -27,7 +27,6 @@ impl State {
         proposal: &Proposal,
         module: &ModuleName,
         change: &AssignmentChange,
-        reason: &str,
     ) -> Result<EventDraft, Rejection> {
         let assignment = self.assignments.get(module).cloned().unwrap_or_else(Assignment::unplaced);
         let mut edit = AssignmentEdit { state: self, proposal, module, assignment };
@@ -45,8 +44,7 @@ impl State {
             AssignmentChange::Moved { bytes, waited_us } => {
                 edit.complete_move(*bytes, Duration::from_micros(*waited_us))
             }
-            AssignmentChange::Activated => edit.activate(None),
-            AssignmentChange::ActivatedAfterLoss => edit.activate(Some(reason)),
+            AssignmentChange::Activated => edit.activate(),
             AssignmentChange::MoveOut(address) => edit.move_out(address.as_ref()),
             AssignmentChange::Recall(node) => edit.recall(node),
             AssignmentChange::MovedIn => Ok(edit.complete_return()),
@@ -87,33 +85,12 @@ impl AssignmentEdit<'_> {
         if let Some(declared) = self.declared_by(owner) {
             self.assignment.state_location = declared.state_location();
         }
-        if self.assignment.state_location == Some(StateLocation::Store) {
-            self.assignment.stored_at = Some(self.assignment.epoch);
-        }
     }
 
     /// Returns the module as declared by the given incarnation, or `None` if that node has since restarted.
     fn declared_by(&self, process: &Incarnation) -> Option<&ModuleDeclaration> {
         let record = self.state.nodes.get(&process.node).filter(|record| record.generation == process.generation)?;
         record.modules.get(self.module.module())
-    }
-
-    /// Records a state loss if the previous version wrote checkpoints that the new owner will not read.
-    ///
-    /// Durable versions import existing checkpoints into the store, so they lose nothing.
-    fn abandon_checkpoints(&mut self, to: &Incarnation, text: &mut String) {
-        let next = self.declared_by(to).and_then(ModuleDeclaration::state_location);
-        let reads_them = matches!(next, Some(StateLocation::Checkpoints | StateLocation::Store));
-        if self.assignment.state_location == Some(StateLocation::Checkpoints) && !reads_them {
-            self.assignment.state_location = None;
-            self.record_loss(
-                format!(
-                    "checkpointed state was lost because the version running on {} does not read checkpoints",
-                    to.node
-                ),
-                text,
-            );
-        }
     }
 
     fn assign(&mut self, to: &Incarnation) -> Result<EventDraft, Rejection> {
@@ -139,7 +116,6 @@ impl AssignmentEdit<'_> {
             _ => before.served(),
         };
         let mut text = format!("assigned {module} to {}", to.node);
-        // For checkpointed modules, the new owner reports the loss once it knows which checkpoint it restored.
         let state_location = before.state_location.or_else(|| self.state.declaration(module)?.state_location());
         if state_location == Some(StateLocation::Memory) {
             if let Some(owner) = served.filter(|_| since == epoch) {
@@ -147,9 +123,6 @@ impl AssignmentEdit<'_> {
             } else if let Some(lost) = loss_of_handover(&before, to, class) {
                 self.record_loss(lost, &mut text);
             }
-        }
-        if since == epoch {
-            self.abandon_checkpoints(to, &mut text);
         }
         // Raise the fence only if a previous owner may still be running calls whose responses must be rejected.
         match &before.hosting {
@@ -171,8 +144,6 @@ impl AssignmentEdit<'_> {
         self.assignment.chosen |= self.assignment.sole_host.take().as_ref() == Some(&to.node);
         self.assignment.returning_from = before.address().cloned();
         self.assignment.epoch = epoch;
-        self.assignment.failed_over_from =
-            before.last_owner().filter(|_| state_location == Some(StateLocation::Checkpoints));
         self.assignment.hosting = Hosting::assigned(to.clone(), since);
         Ok(EventDraft::new("assigned", text).on(&to.node))
     }
@@ -298,8 +269,8 @@ impl AssignmentEdit<'_> {
         Ok(EventDraft::new("moved", text).on(node))
     }
 
-    /// Marks the owner as serving. `loss` describes any changes that were missing from its checkpoint.
-    fn activate(&mut self, loss: Option<&str>) -> Result<EventDraft, Rejection> {
+    /// Marks the owner as serving.
+    fn activate(&mut self) -> Result<EventDraft, Rejection> {
         if let Some(from) = self.assignment.source() {
             return Err(self.reject(&format!(
                 "{} has not received the module from {} yet",
@@ -312,10 +283,6 @@ impl AssignmentEdit<'_> {
         *active = true;
         let owner = owner.clone();
         self.record_state_location(&owner);
-        self.assignment.failed_over_from = None;
-        if let Some(loss) = loss {
-            self.assignment.lost = Some(self.state.loss(self.proposal, loss.to_owned()));
-        }
         Ok(EventDraft::new("activated", format!("{} started serving {}", owner.node, self.module)).on(&owner.node))
     }
 }

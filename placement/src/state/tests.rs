@@ -219,7 +219,6 @@ fn failover_reports_lost_state() {
     let classes = [
         ("cart", StateClass::Ephemeral),
         ("links", StateClass::Fixed),
-        ("orders", StateClass::Checkpointed),
         ("prices", StateClass::None),
         ("stock", StateClass::Durable),
     ];
@@ -236,14 +235,7 @@ fn failover_reports_lost_state() {
     }
     let expected: Vec<_> = classes.iter().map(|(name, _)| world.lost(name)).collect();
     let memory = Some("in-memory state on a was lost");
-    assert_eq!(expected, [memory, memory, None, None, None]);
-    // Node b never started serving, so node a still has the most recent state.
-    world.assign("orders", "a");
-    let last_owner = world.0.assignments[&module("orders")].last_owner().unwrap();
-    assert_eq!((last_owner.process.node.as_str(), last_owner.since), ("a", Epoch(1)));
-    let expected = "changes made since the last checkpoint on a were lost";
-    world.change("orders", AssignmentChange::ActivatedAfterLoss, expected);
-    assert_eq!(world.lost("orders"), Some(expected));
+    assert_eq!(expected, [memory, memory, None, None]);
     assert!(world.0.events.iter().any(|event| event.text.ends_with("; in-memory state on a was lost")));
 }
 

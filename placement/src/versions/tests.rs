@@ -424,10 +424,10 @@ fn rejection(first: Registration, joining: Registration, stopped: bool) -> Optio
 /// A state class change must be accepted in both directions or in neither (INV-18).
 #[test]
 fn state_class_change_is_accepted_only_if_its_rollback_is() {
-    use StateClass::{Checkpointed, Durable, Ephemeral, Fixed};
+    use StateClass::{Durable, Ephemeral, Fixed};
     let mut forms = Vec::new();
     for sharding in [None, Some(Sharding { count: 2, keys: MethodKeys::default() })] {
-        for class in [StateClass::None, Fixed, Ephemeral, Checkpointed, Durable] {
+        for class in [StateClass::None, Fixed, Ephemeral, Durable] {
             let declared = ModuleDeclaration {
                 sharding: sharding.clone(),
                 ..ModuleDeclaration::new(HostingKind::Exclusive, class)

@@ -66,7 +66,7 @@ async fn thousand_moves_lose_none_of_a_million_calls() {
 #[ignore = "takes many minutes"]
 async fn fifty_owner_crashes_lose_no_more_than_allowed() {
     owner_crashes(Scenario::start(Class::Durable, &[]).await, LEASE, 25).await;
-    owner_crashes(Scenario::start(Class::Checkpointed, &[]).await, LEASE, 25).await;
+    owner_crashes(Scenario::start(Class::PreCopied, &[]).await, LEASE, 25).await;
 }
 
 #[tokio::test]

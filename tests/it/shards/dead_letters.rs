@@ -1,6 +1,5 @@
 //! Tests that a reminder is retried until it succeeds, and is dead-lettered if it keeps failing or crashes its node.
 
-use outpost::StateClass;
 use outpost_proto::admin::v1::Delivery;
 use outpost_tests::scrape;
 
@@ -83,31 +82,26 @@ async fn panicking_reminder_rolls_back_without_restart() {
 
 #[tokio::test]
 async fn reminder_interrupted_by_two_crashes_is_dead_lettered() {
-    let cases: [Register; 2] =
-        [Module::durable, |it| it.state(StateClass::Checkpointed { every: Duration::from_secs(3600) })];
-    join_all(cases.map(async |register| {
-        let (mut cluster, counters, rig) = start(nodes(1), PLAIN, register).await;
-        rig.calls.shut(true);
-        // Shutdown writes a checkpoint that includes the reminders, so they fire after the restart.
-        rig.refusals.store(usize::MAX, SeqCst);
-        join_all(["ada", "bob"].map(|key| counters.add(reminded(waiting(add(key, 1)))))).await;
-        cluster.stop("n1").await;
-        rig.refusals.store(0, SeqCst);
+    let (mut cluster, counters, rig) = start(nodes(1), PLAIN, Module::durable).await;
+    rig.calls.shut(true);
+    // The reminders are refused until the restart, after which both are due at once.
+    rig.refusals.store(usize::MAX, SeqCst);
+    join_all(["ada", "bob"].map(|key| counters.add(reminded(waiting(add(key, 1)))))).await;
+    cluster.stop("n1").await;
+    rig.refusals.store(0, SeqCst);
+    cluster.restart("n1").await;
+    // Both reminders are in flight during the first crash. After that, they run one at a time.
+    for arrivals in [2, 3] {
+        rig.calls.reached(arrivals).await;
+        cluster.kill("n1");
+        rig.calls.wait_until_empty().await;
+        rig.calls.shut(arrivals == 2);
         cluster.restart("n1").await;
-        // Both reminders are in flight during the first crash. After that, they run one at a time.
-        for arrivals in [2, 3] {
-            rig.calls.reached(arrivals).await;
-            cluster.kill("n1");
-            rig.calls.wait_until_empty().await;
-            rig.calls.shut(arrivals == 2);
-            cluster.restart("n1").await;
-        }
-        let reminder = &dead(&cluster, 1).await[0];
-        assert!(reminder.error.contains("two crashes"), "{reminder:?}");
-        assert_eq!(value(&cluster.handle("n1"), &reminder.key).await, 0);
-        assert_eq!(rig.firings.load(SeqCst), 1);
-    }))
-    .await;
+    }
+    let reminder = &dead(&cluster, 1).await[0];
+    assert!(reminder.error.contains("two crashes"), "{reminder:?}");
+    assert_eq!(value(&cluster.handle("n1"), &reminder.key).await, 0);
+    assert_eq!(rig.firings.load(SeqCst), 1);
 }
 
 #[tokio::test]

@@ -1,6 +1,5 @@
 //! Tests retries and ordering of events, one-way calls and reminders.
 
-use outpost::{ConfigSources, StateClass};
 use outpost_tests::script::{
     self, ActorControls, append, send,
     v1::{ActorHandle, Ending, Script, Via},
@@ -200,11 +199,4 @@ async fn periodic_reminder_continues_with_its_next_period_after_its_last_attempt
     cluster.advance(HOUR).await;
     assert_eq!(log_of(&cluster, "ada").await, ["tick"]);
     wait_serving(&cluster, "actor", |it| it.runtime_problems.is_empty()).await;
-}
-
-#[tokio::test]
-async fn checkpointed_module_cannot_subscribe() {
-    let actor = script::in_memory(&Arc::default()).state(StateClass::Checkpointed { every: HOUR });
-    let error = app(actor).start(&ConfigSources::on_free_ports()).await.unwrap_err().to_string();
-    assert!(error.contains("checkpointed") && error.contains("subscri"), "{error}");
 }

@@ -1,4 +1,4 @@
-//! Tests that a split loses no state, whether it completes, is aborted or is interrupted by a crash.
+//! Tests that a split loses no state, whether it completes or is aborted, and that a later loss is reported.
 
 use outpost::{Shards, StateClass};
 
@@ -51,43 +51,20 @@ async fn split_is_aborted_if_new_shard_fails_to_start() {
 
 /// INV-11 for shards.
 #[tokio::test]
-async fn shard_without_a_checkpoint_restores_its_part_of_its_parents() {
-    let dir = tempfile::tempdir().unwrap();
-    let setup = nodes(1).set("checkpoints.url", &format!("file://{}", dir.path().display()));
-    let (mut cluster, counters, _) = start(setup, PLAIN, |it| {
-        it.sharded(Shards::new(1)).state(StateClass::Checkpointed { every: Duration::from_secs(60) })
-    })
-    .await;
-    join_all((0..20).map(|key| counters.add(add(&key.to_string(), 3)))).await;
-    cluster.stop("n1").await;
-    cluster.restart("n1").await;
-    wait_serving(&cluster, "counter", |_| true).await;
-    let root = dir.path().join(cluster.view_at("n1").await.id);
-    // Putting a file where the shard's directory belongs prevents the shard from writing checkpoints.
-    std::fs::write(root.join("counter.1"), "").unwrap();
-    split(&cluster, "counter", 2).await.unwrap();
-    cluster.kill("n1");
-    std::fs::remove_file(root.join("counter.1")).unwrap();
-    cluster.restart("n1").await;
-    let lost = wait_serving(&cluster, "counter", |it| it.state_loss.is_some()).await.state_loss.unwrap().text;
-    assert!(lost.starts_with("in 2 shards") && lost.contains("from a checkpoint"), "{lost}");
-    for key in 0..20 {
-        assert_eq!(value(&cluster.handle("n1"), &key.to_string()).await, 3);
-    }
-    assert_eq!(top(&cluster).await.shards.iter().map(|shard| shard.entities).sum::<u64>(), 20);
-}
-
-#[tokio::test]
-async fn stop_right_after_a_split_checkpoints_the_new_shards() {
-    let (mut cluster, counters, _) = start(nodes(1), PLAIN, |it| {
-        it.sharded(Shards::new(1)).state(StateClass::Checkpointed { every: Duration::from_secs(60) })
-    })
-    .await;
-    join_all((0..20).map(|key| counters.add(add(&key.to_string(), 3)))).await;
-    split(&cluster, "counter", 4).await.unwrap();
-    cluster.stop("n1").await;
-    cluster.restart("n1").await;
-    for key in 0..20 {
-        assert_eq!(value(&cluster.handle("n1"), &key.to_string()).await, 3);
+async fn stop_or_crash_right_after_a_split_reports_the_loss_in_every_new_shard() {
+    for is_crash in [false, true] {
+        let (mut cluster, counters, _) =
+            start(nodes(1), PLAIN, |it| it.sharded(Shards::new(1)).state(StateClass::Ephemeral)).await;
+        counters.add(add("ada", 3)).await.unwrap();
+        split(&cluster, "counter", 2).await.unwrap();
+        if is_crash {
+            cluster.kill("n1");
+        } else {
+            cluster.stop("n1").await;
+        }
+        cluster.restart("n1").await;
+        let lost = wait_serving(&cluster, "counter", |it| it.state_loss.is_some()).await.state_loss.unwrap().text;
+        assert!(lost.starts_with("in 2 shards") && lost.contains("in-memory state on n1 was lost"), "{lost}");
+        assert_eq!(value(&cluster.handle("n1"), "ada").await, 0);
     }
 }

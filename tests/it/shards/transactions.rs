@@ -1,7 +1,7 @@
 //! INV-15: an entity method is a transaction, regardless of its caller and its outcome.
 
 use futures_util::FutureExt as _;
-use outpost::{BoxError, Broadcast, DurableMap, Outbox, StateClass, Subscription, testing::NoServices};
+use outpost::{BoxError, Broadcast, DurableMap, Outbox, Subscription, testing::NoServices};
 use outpost_tests::{
     keyed::v1::counter_server::CounterCall,
     script::{
@@ -239,13 +239,4 @@ async fn map_update_is_atomic_and_rolls_back_without_reload() {
     assert_eq!([stored(&cluster, "ada"), stored(&cluster, "bob")], [Some(101); 2]);
     cluster.store().fail();
     assert_eq!(map.read("ada", |sum| *sum).await.unwrap(), 101);
-}
-
-/// Otherwise the receiver would acknowledge a call that could still be lost in a crash.
-#[tokio::test]
-async fn one_way_call_to_a_checkpointed_module_is_refused() {
-    let (_cluster, map, outbox) =
-        map_beside_counters(|it| it.state(StateClass::Checkpointed { every: Duration::from_secs(60) })).await;
-    let sent = map.update_entity("ada", |sum| outbox.send(sum, CounterCall::add(&add("bob", 1))));
-    refused(sent.await, Code::FailedPrecondition, "checkpointed");
 }

@@ -1,7 +1,5 @@
 //! Tests that conflicting module options are rejected at startup (INV-11).
 
-use std::time::Duration;
-
 use outpost::{Budget, Shards, StateClass};
 use outpost_tests::keyed::{CounterControls, counter, visits};
 
@@ -11,7 +9,6 @@ use super::*;
 async fn conflicting_options_fail_startup() {
     let entities = || counter(&Arc::new(CounterControls::default()), |it| it);
     let plain = || Module::new("plain", async || Ok::<_, BoxError>(RelayServer::new(Responder::default())));
-    let checkpointed = |seconds| StateClass::Checkpointed { every: Duration::from_secs(seconds) };
     let four = || Shards::new(4);
     let cases = [
         (visits().stateless(), "discard that state when the module moves; remove `.stateless()`"),
@@ -21,14 +18,15 @@ async fn conflicting_options_fail_startup() {
         (visits().stateless().replicated(3), "cannot be both replicated and stateful"),
         (entities().stateless().on_every_node(), "cannot be both replicated and stateful"),
         (
-            visits().state(checkpointed(1)).state(StateClass::Durable),
-            "options `.state(StateClass::Checkpointed { every: 1s })` and `.state(StateClass::Durable)`",
+            visits().state(StateClass::Ephemeral).state(StateClass::Durable),
+            "options `.state(StateClass::Ephemeral)` and `.state(StateClass::Durable)`",
         ),
         (plain().stateless().state(StateClass::Fixed), "options `.stateless()` and `.state(StateClass::Fixed)`"),
         (plain().stateless().replicated(1001), "hosts must be between 1 and 1000, got 1001"),
-        (Module::external::<RelayHandle>("far").state(checkpointed(1)), "external module `far` cannot have state"),
-        (visits().state(checkpointed(0)), "`every` must be greater than zero"),
-        (plain().state(checkpointed(1)), "add a `State` parameter"),
+        (
+            Module::external::<RelayHandle>("far").state(StateClass::Ephemeral),
+            "external module `far` cannot have state",
+        ),
         (
             visits().sharded(four()).sharded(Shards::new(8)),
             "options `.sharded(Shards::new(4))` and `.sharded(Shards::new(8))`",

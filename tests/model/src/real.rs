@@ -206,7 +206,7 @@ fn event(input: Input, term: u64) -> MoveEvent {
         Input::Released(of) => {
             MoveEvent::Released { module, id, move_id: of.into(), bytes: 0, release: Release::default() }
         }
-        Input::Activated => MoveEvent::Activated { module, id, loss: None },
+        Input::Activated => MoveEvent::Activated { module, id },
         Input::Closed => MoveEvent::Closed { module, id },
         Input::NotReceived(of) => MoveEvent::NotReceived { module, id, move_id: of.into(), error },
         Input::Installed(of) => MoveEvent::Installed { module, id, move_id: of.into() },

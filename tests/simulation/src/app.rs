@@ -34,8 +34,6 @@ pub const MODULES: [&str; 5] = [REGISTER, DESK, PAD, SHELF, LEDGER];
 pub const SERVICES: [&str; 5] = [SERVICE, DESK_SERVICE, "register.v1.Pad", "register.v1.Shelf", "register.v1.Ledger"];
 /// Modules that the simulated operator moves.
 pub const MOVED: [&str; 4] = [REGISTER, PAD, SHELF, LEDGER];
-/// Checkpoint interval of the `shelf` module.
-const CHECKPOINTED_EVERY: Duration = Duration::from_millis(200);
 /// Metadata key that identifies a call before its body has arrived.
 pub const CALL: &str = "call-id";
 
@@ -145,7 +143,7 @@ pub fn app(data_dir: &Path) -> App {
         Module::new(REGISTER, register).public(),
         Module::new(DESK, desk).public().stateless(),
         Module::new(PAD, pad).public(),
-        Module::new(SHELF, shelf).public().state(StateClass::Checkpointed { every: CHECKPOINTED_EVERY }),
+        Module::new(SHELF, shelf).public(),
     ];
     let budget = Budget::new().restart_limit(2, Duration::from_millis(500));
     let limited = |module: Module| module.budget(budget.clone());

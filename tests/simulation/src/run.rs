@@ -181,7 +181,6 @@ impl World {
             ("cluster.max_waiting_calls", MAX_WAITING.to_string()),
             ("store.url", simulation::STORE.to_owned()),
             ("store.timeout", "1s".to_owned()),
-            ("checkpoints.url", simulation::CHECKPOINTS.to_owned()),
             ("node.stop_timeout", format!("{}s", random.random_range(2..20))),
         ];
         let settings = settings.map(|(key, value)| (key.to_owned(), value));

@@ -1,8 +1,8 @@
-//! One stateful module for each state class, along with the checks on their contents.
+//! Modules with in-memory and durable state, along with the checks on their contents.
 //!
 //! ```text
 //! pad      ephemeral, pre-copied before a move   empty after its owner crashes
-//! shelf    checkpointed                          restored from the latest checkpoint after a crash
+//! shelf    ephemeral, transferred in one piece   empty after its owner crashes
 //! ledger   durable, in a fenced store            keeps every acknowledged entry, and none from another cluster
 //! ```
 //!
@@ -22,7 +22,7 @@ use futures_util::TryFutureExt as _;
 use outpost::{
     BoxError, Context, Snapshot, SnapshotReader, SnapshotWriter, State,
     fence::{Fence, FenceError},
-    simulation::{self, AssignmentRecord},
+    simulation::AssignmentRecord,
 };
 use tokio::{sync::oneshot, time::sleep};
 use tonic::{Request, Response, Status};
@@ -39,9 +39,9 @@ use crate::{
     },
 };
 
-/// The ephemeral module.
+/// The ephemeral module that is pre-copied.
 pub const PAD: &str = "pad";
-/// The checkpointed module.
+/// The ephemeral module that is transferred in one piece.
 pub const SHELF: &str = "shelf";
 /// The durable module.
 pub const LEDGER: &str = "ledger";
@@ -88,7 +88,7 @@ impl<const TRACKS: bool> Snapshot for List<TRACKS> {
     async fn restore(&self, from: &mut SnapshotReader) -> Result<(), BoxError> {
         let entries = serde_json::from_slice(&from.rest().await?)?;
         *self.entries() = entries;
-        // The checkpoint writer verifies a checkpoint by restoring it into a scratch list, which must not be recorded.
+        // The state check restores a snapshot into a scratch list, which must not be recorded.
         if !TRACKS && self.has_instance.load(Ordering::Relaxed) {
             book::lists(|lists| lists.read(SHELF));
         }
@@ -143,7 +143,7 @@ impl<const TRACKS: bool> ListService<TRACKS> {
         let epoch = self.ctx.epoch();
         if self.called.swap(epoch, Ordering::Relaxed) != epoch {
             let entries = self.list.entries().clone();
-            book::lists(|lists| lists.opened(self.name, epoch, entries, None));
+            book::lists(|lists| lists.opened(self.name, epoch, entries));
         }
         let place = {
             let mut entries = self.list.entries();
@@ -197,16 +197,6 @@ pub async fn shelf(
     list: State<List<false>>,
 ) -> Result<Watched<ShelfServer<impl shelf_server::Shelf>>, BoxError> {
     list.has_instance.store(true, Ordering::Relaxed);
-    let opened = list.clone();
-    ctx.on_activate(move |epoch| {
-        let entries = opened.entries().clone();
-        // Read the latest checkpoint now, before this owner writes a new one.
-        let newest = simulation::checkpoints().into_iter().rev().find(|(name, _)| name.contains("/shelf/"));
-        let newest = newest.and_then(|(_, content)| simulation::state_of(content));
-        let newest = newest.and_then(|state| serde_json::from_slice(&state).ok()).unwrap_or_default();
-        book::lists(|lists| lists.opened(SHELF, epoch, entries, Some(newest)));
-        async { Ok::<_, BoxError>(()) }
-    });
     Ok(ShelfServer::with_interceptor(ListService { ctx, list, name: SHELF, called: AtomicU64::new(0) }, admit))
 }
 
@@ -303,8 +293,6 @@ struct Opened {
     module: &'static str,
     epoch: u64,
     entries: Vec<String>,
-    /// Entries in the latest checkpoint.
-    checkpoint: Option<Vec<String>>,
 }
 
 #[derive(Debug, Clone)]
@@ -385,17 +373,17 @@ impl Lists {
         earlier.any(|(_, list)| list.starts_with(entries))
     }
 
-    /// Records a snapshot taken for a move or a checkpoint.
+    /// Records a snapshot taken for a move.
     fn sealed(&mut self, module: &'static str, entries: &[String]) {
         self.sealed.entry(module).or_default().insert(entries.to_vec());
     }
 
-    fn opened(&mut self, module: &'static str, epoch: u64, entries: Vec<String>, checkpoint: Option<Vec<String>>) {
-        if self.left.contains_key(&(module.to_owned(), epoch)) && checkpoint.is_none() {
+    fn opened(&mut self, module: &'static str, epoch: u64, entries: Vec<String>) {
+        if self.left.contains_key(&(module.to_owned(), epoch)) {
             return;
         }
         self.left.insert((module.to_owned(), epoch), entries.clone());
-        self.opened.push(Opened { module, epoch, entries, checkpoint });
+        self.opened.push(Opened { module, epoch, entries });
     }
 
     /// Records that an entry was appended.
@@ -448,7 +436,7 @@ impl Lists {
     }
 
     fn check(&mut self, opened: &Opened) {
-        let Opened { module, epoch, entries, checkpoint } = opened;
+        let Opened { module, epoch, entries } = opened;
         let earlier = self.left.range((module.to_string(), 0)..(module.to_string(), *epoch));
         let before = earlier.last().map(|((_, epoch), _)| *epoch);
         let carried = before.is_some_and(|before| !self.lost(module, before, *epoch));
@@ -461,10 +449,8 @@ impl Lists {
         } else if carried {
             let text = format!("`{module}` has {count} entries at epoch {epoch}, which match no snapshot");
             self.violated("INV-3, wrong state", text);
-        } else if *entries != checkpoint.clone().unwrap_or_default() {
-            let text = format!(
-                "`{module}` failed over at epoch {epoch} with {count} entries, which do not match its latest checkpoint"
-            );
+        } else if !entries.is_empty() {
+            let text = format!("`{module}` failed over at epoch {epoch} with {count} entries, but should be empty");
             self.violated("INV-3, wrong state", text);
         }
         if let Some(before) = before {

@@ -10,21 +10,18 @@
 //! - `sagas` or `previous-sagas`: orders that are sagas, with or without their last step
 //! - `job`: a module on every node with a job that logs forever
 //! - `counter`: durable counters in four shards
-//! - `mixed`: the durable counters, a checkpointed `store` module and a short job
-//! - `whole`, `precopied`, `checkpointed` or a database address: the `store` module with that kind of state. If
+//! - `mixed`: the durable counters, an in-memory `store` module and a short job
+//! - `whole`, `precopied` or a database address: the `store` module with that kind of state. If
 //!   `TEST_SHARDED` is set, a `whole` store is registered as sharded.
 
 use std::{process::ExitCode, sync::Arc, time::Duration};
 
-use outpost::{App, BoxError, Context, Cron, Module, Shards, StateClass};
+use outpost::{App, BoxError, Context, Cron, Module, Shards};
 use outpost_tests::{
     ScriptedService, app, database, fleet,
     keyed::counter,
     store::{PreCopied, Whole, durable, shards, store},
 };
-
-/// Checkpoint interval of the `checkpointed` store.
-const CHECKPOINTS: Duration = Duration::from_millis(200);
 
 fn main() -> ExitCode {
     // The process ID distinguishes successive runs of the same node.
@@ -46,7 +43,6 @@ fn main() -> ExitCode {
         "whole" if std::env::var_os("TEST_SHARDED").is_some() => store::<Whole>(&process).sharded(shards(8)),
         "whole" => store::<Whole>(&process),
         "precopied" => store::<PreCopied>(&process),
-        "checkpointed" => store::<PreCopied>(&process).state(StateClass::Checkpointed { every: CHECKPOINTS }),
         address => match database::endpoint(address) {
             Ok(database) => durable(&process, &database),
             Err(error) => {
@@ -68,7 +64,7 @@ fn mixed(process: &str) -> App {
     };
     App::new("store", "1.0.0")
         .add(counter(&Arc::default(), |it| it).durable().sharded(Shards::new(4)))
-        .add(store::<PreCopied>(process).state(StateClass::Checkpointed { every: CHECKPOINTS }))
+        .add(store::<PreCopied>(process))
         .add(Module::worker("office", office).on_every_node())
 }
 

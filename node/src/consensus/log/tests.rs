@@ -262,7 +262,6 @@ impl TestNode {
             left: false,
             left_at: Timestamp(0),
             protocol: ProtocolLevel::CURRENT,
-            keeps_checkpoints: false,
             store: None,
             store_since: outpost_proto::id::Timestamp::MIN,
             build: String::new(),

@@ -11,7 +11,6 @@ use outpost_proto::{
     id::Timestamp,
     shard::Key,
 };
-use tokio::time::timeout;
 
 use super::{Reminders, reminder::SavedReminder, schedule::Alarm};
 use crate::{
@@ -23,9 +22,6 @@ use crate::{
         source::MISSING_METHOD_PREFIX,
     },
 };
-
-/// Maximum time to wait for the checkpoint that records an attempt.
-const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A due reminder that has been checked out of the schedule. It is returned to the schedule on drop.
 pub(super) struct Firing {
@@ -53,24 +49,15 @@ impl Firing {
             }
             return;
         }
-        let checkpoints = reminders.engine.context.ownership.checkpoints();
         let mut earlier = self.alarm.reminder.attempts();
         if self.alarm.has_started {
             // We set the running flag ourselves and then failed to persist the result, so it doesn't indicate a crash.
             earlier.is_running = false;
-        } else if checkpoints.recovered_from_crash() && self.alarm.reminder.due() <= reminders.started {
-            // The checkpoint can't tell us whether this reminder was running during the crash, so assume that it was.
-            earlier.is_running |= earlier.crashes == 0;
         }
-        let is_suspect = earlier.is_running || earlier.crashes > 0;
 
         let outcome = reminders.engine.attempt(&mut self, earlier).await;
         if let Err(error) = self.save(outcome).await {
             self.postpone_reason = Some(error.to_string());
-        }
-        if reminders.is_checkpointed && is_suspect {
-            // Request a checkpoint now, so that an unrelated crash later isn't blamed on this attempt.
-            drop(checkpoints.request());
         }
     }
 
@@ -154,15 +141,6 @@ impl Deliverable for Firing {
         });
         if !found.await.map_err(|error| DeliveryError::Postponed(error.to_string()))? {
             return Err(DeliveryError::Postponed("the reminder was cancelled".to_owned()));
-        }
-        // A suspect must not run until its attempt is in a checkpoint, or another crash would go uncounted.
-        if self.reminders.is_checkpointed && running.crashes > 0 {
-            tokio::select! {
-                Ok(()) = timeout(CHECKPOINT_TIMEOUT, context.ownership.checkpoints().request()) => {}
-                _ = timeout(CHECKPOINT_TIMEOUT, context.draining()) => {
-                    return Err(DeliveryError::Postponed("the attempt has not been recorded in a checkpoint yet".to_owned()));
-                }
-            }
         }
         Ok(())
     }

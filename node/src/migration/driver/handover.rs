@@ -78,33 +78,20 @@ impl ModuleDriver {
         });
     }
 
-    /// Spawns a job that runs the instance's activation hooks, after loading its checkpoint if `restore` is set.
-    pub(super) fn activate(&mut self, module: ModuleName, id: InstanceId, epoch: Epoch, restore: bool) {
+    /// Spawns a job that runs the instance's activation hooks.
+    pub(super) fn activate(&mut self, module: ModuleName, id: InstanceId, epoch: Epoch) {
         let Some(instance) = self.instances.get(&id) else { return };
         if instance.down.is_some() {
             // The instance has failed. The restart will run the hooks on its replacement.
-            return self.spawn_job(module.clone(), id, async move { MoveEvent::Activated { module, id, loss: None } });
+            return self.spawn_job(module.clone(), id, async move { MoveEvent::Activated { module, id } });
         }
         let hooks = instance.running.activate(epoch);
-        let recovery = if restore { self.recovery(instance, epoch) } else { None };
-        let checkpoints = self.deps.checkpoints.clone();
-        let ownership = instance.running.ownership.clone();
         let limit = self.deps.start_timeout;
-        let permit = self.activation_permit(instance, restore);
+        let permit = self.activation_permit(instance);
         self.spawn_job(module.clone(), id, async move {
             let _permit = permit.await;
-            let activated = timeout(limit, async {
-                let loss = match &recovery {
-                    Some(recovery) => checkpoints.recover(recovery).await?,
-                    None => None,
-                };
-                if loss.is_some() {
-                    ownership.checkpoints().mark_recovered_from_crash();
-                }
-                hooks.await.map(|()| loss)
-            });
-            let error = match activated.await {
-                Ok(Ok(loss)) => return MoveEvent::Activated { module, id, loss },
+            let error = match timeout(limit, hooks).await {
+                Ok(Ok(())) => return MoveEvent::Activated { module, id },
                 Ok(Err(error)) => with_causes(&*error),
                 Err(_) => {
                     format!(
@@ -125,10 +112,9 @@ impl ModuleDriver {
     pub(super) fn activation_permit(
         &self,
         instance: &Instance,
-        restores_checkpoint: bool,
     ) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
-        let does_other_work = restores_checkpoint || instance.running.ownership.has_application_hooks();
-        let runtime = self.modules.get(&instance.module).filter(|runtime| runtime.store.is_none() || does_other_work);
+        let has_hooks = instance.running.ownership.has_application_hooks();
+        let runtime = self.modules.get(&instance.module).filter(|runtime| runtime.store.is_none() || has_hooks);
         let semaphore = runtime.map(|runtime| Arc::clone(&runtime.activations));
         async move { semaphore?.acquire_owned().await.ok() }
     }
@@ -167,7 +153,6 @@ impl ModuleDriver {
             instance.running.tasks.serve();
             tracing::debug!(%module, %epoch, "module is serving");
         }
-        self.start_checkpointing(id);
         for slot in self.slots(module) {
             slot.opened();
         }

@@ -13,7 +13,7 @@ use tokio::{
     sync::watch,
     time::{Instant, timeout},
 };
-use tokio_util::{sync::DropGuard, task::AbortOnDropHandle};
+use tokio_util::sync::DropGuard;
 
 use super::{CANCEL_GRACE_PERIOD, restart::PendingRestart, split::PendingShard};
 use crate::{
@@ -25,7 +25,6 @@ use crate::{
         gate::{Cancel, Gate},
         local::Local,
     },
-    migration::checkpoint::CheckpointWriter,
     module::{ACTIVATION, BuiltService, Ownership, Tasks},
     state::snapshot::ErasedState,
     supervision::Supervisor,
@@ -50,8 +49,6 @@ pub(super) struct Instance {
     pub(super) sealed_move: watch::Sender<u64>,
     /// Number of bytes of state received so far.
     pub(super) received_bytes: Arc<AtomicU64>,
-    /// The checkpoint writer and its task. Set when the instance first starts serving.
-    pub(super) checkpoints: Option<(Arc<CheckpointWriter>, AbortOnDropHandle<()>)>,
     /// Dedupe cache shared by all of the instance's services.
     pub(super) dedupe_cache: Arc<Dedupe>,
     pub(super) cancelled: Arc<CancelCounts>,
@@ -84,7 +81,6 @@ impl Instance {
             down: None,
             sealed_move: watch::Sender::new(0),
             received_bytes: Arc::default(),
-            checkpoints: None,
             dedupe_cache,
             cancelled: Arc::default(),
             is_rebalancing: false,
@@ -95,7 +91,6 @@ impl Instance {
     /// Completes a restart by swapping in the newly built module. Returns the previous one and its services.
     pub(super) fn replace(&mut self, running: FactoryRun, built: Vec<BuiltService>) -> (FactoryRun, InstanceServices) {
         self.down = None;
-        self.checkpoints = None;
         let services = services(&running, built, &self.dedupe_cache);
         (std::mem::replace(&mut self.running, running), std::mem::replace(&mut self.services, services))
     }
@@ -110,7 +105,6 @@ impl Instance {
         // wait for them indefinitely without delaying other callers.
         let call_timeout = if self.is_rebalancing { Duration::MAX } else { limit };
         finish_calls(module, &self.running.gate, &self.dedupe_cache, call_timeout, grace).await;
-        self.checkpoints = None;
         let left = self.running.stop(limit.saturating_sub(started_at.elapsed()).max(MIN_TASK_GRACE_PERIOD)).await;
         let elapsed_ms = started_at.elapsed().as_millis() as u64;
         if left > 0 {

@@ -218,7 +218,7 @@ impl ModuleDriver {
         let module = module.clone();
         let seal_timeout = self.deps.seal_timeout;
         let start_timeout = self.deps.start_timeout;
-        let permit = self.activation_permit(instance, false);
+        let permit = self.activation_permit(instance);
         async move {
             // Callers are already blocked, so streams are closed without a grace period.
             let calls = finish_calls(&module, &gate, &dedupe_cache, seal_timeout, Duration::ZERO);

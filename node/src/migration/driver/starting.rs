@@ -7,7 +7,7 @@ use std::{pin::pin, sync::Arc};
 
 use futures_util::FutureExt as _;
 use outpost_placement::{
-    CompatChecker, Hosting, MoveLimits, State, StateClass,
+    CompatChecker, Hosting, MoveLimits, State,
     migration::{InstanceId, MoveEvent},
     scheduler,
 };
@@ -142,13 +142,10 @@ fn has_untried_successor(
     now: Timestamp,
 ) -> bool {
     let Some(assignment) = state.assignments.get(module) else { return false };
-    let Some(own) = state.nodes.get(&me.node) else { return false };
     let is_awaited =
         matches!(&assignment.hosting, Hosting::Exclusive { owner, active: false, from: None, .. } if owner == me);
     let is_first_start = assignment.epoch.0 <= 1;
-    // Another node would not have access to checkpoints that are stored on this node's disk.
-    let is_checkpointed = own.modules.get(module).is_some_and(|declared| declared.state == StateClass::Checkpointed);
-    if !is_awaited || is_first_start || (is_checkpointed && own.keeps_checkpoints) {
+    if !is_awaited || is_first_start {
         return false;
     }
     if members.values().filter(|member| member.alive && cannot_start(member, module)).count() >= MAX_OVERDUE_NODES {

@@ -362,7 +362,7 @@ impl Joiner<'_> {
 
     /// Builds the part of this node's registration that does not change between attempts.
     fn registration(&self, identity: &NodeIdentity, build: String) -> Registration {
-        let Settings { node, cluster, store, checkpoints, .. } = self.settings;
+        let Settings { node, cluster, .. } = self.settings;
         let record = Record {
             generation: identity.generation,
             marker: identity.marker.clone(),
@@ -383,7 +383,6 @@ impl Joiner<'_> {
             left: false,
             left_at: Timestamp(0),
             protocol: ProtocolLevel::CURRENT,
-            keeps_checkpoints: node.data_dir.is_some() && checkpoints.url.is_empty() && store.url.expose().is_empty(),
             store: self.store.clone(),
             store_since: Timestamp::MIN,
             build,

@@ -127,7 +127,7 @@ fn orphans(state: &State, now: Timestamp) -> impl Iterator<Item = String> {
                 "The state is still in the store, but new entities will overwrite it if the module becomes durable \
                  again"
             }
-            false => "Only its checkpoint, if any, is retained",
+            false => "Outpost keeps no copy of it",
         };
         format!(
             "the state of `{module}` is no longer used by any running version. {remedy}. This note expires after 24 \

@@ -80,13 +80,6 @@ pub(super) fn write(page: &mut MetricsEncoder<'_>, modules: &[SupervisedModule])
     );
     page.counter(descriptor, problems.map(|(labels, problem)| (labels, problem.failures)))?;
 
-    let descriptor = MetricDescriptor(
-        "module_checkpoint_age",
-        "Time since the module's last successful checkpoint. For a sharded module, this is the maximum across shards.",
-    );
-    let ages = modules.iter().filter_map(|it| Some(([("module", &*it.name)], it.checkpoint_age_ms? as f64 / 1e3)));
-    page.gauge_in(Unit::Seconds, descriptor, ages)?;
-
     write_tasks_and_stalls(page, modules)
 }
 

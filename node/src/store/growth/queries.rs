@@ -21,7 +21,7 @@ const TABLES: &str = "SELECT relname::text, \
          (SELECT count(*) FROM pg_options_to_table(reloptions) \
           WHERE CASE option_name WHEN 'autovacuum_enabled' THEN NOT option_value::boolean END) \
      FROM pg_class WHERE oid = ANY (ARRAY[ \
-         'outpost_positions', 'outpost_outbox', 'outpost_answers', 'outpost_entities', 'outpost_checkpoints' \
+         'outpost_positions', 'outpost_outbox', 'outpost_answers', 'outpost_entities' \
      ]::regclass[]::oid[]) ORDER BY relname";
 
 /// Finds the holder of the oldest transaction ID that matters to our database.

@@ -1,14 +1,8 @@
 //! Tests that `outpost status` reports the causes of unlimited store growth, and stops once they are fixed.
 
-use outpost_tests::{
-    keyed::{
-        v1::{Guest, VisitsHandle},
-        visits,
-    },
-    post::{
-        self, Desk,
-        v1::{Batch, SourceHandle},
-    },
+use outpost_tests::post::{
+    self, Desk,
+    v1::{Batch, SourceHandle},
 };
 
 use super::*;
@@ -172,31 +166,6 @@ async fn sqlite_log_behind_a_long_reader_is_reported() {
     // The problem must clear although nothing writes to the store, so the file keeps its size.
     drop(reader);
     resolved(&cluster).await;
-}
-
-#[tokio::test]
-async fn checkpoints_that_cannot_be_deleted_are_reported() {
-    let checkpointed = StateClass::Checkpointed { every: Duration::from_millis(10) };
-    let cluster = with_store(1).start(move || app(visits().state(checkpointed))).await;
-    let visits: VisitsHandle = cluster.handle("n1");
-    let problems_after_a_change = async || {
-        visits.visit(Guest::default()).await.unwrap();
-        cluster.view_at("n1").await.problems.join("\n")
-    };
-    cluster.host_of("visits").await;
-    let keep = "CREATE TRIGGER keep BEFORE DELETE ON outpost_checkpoints BEGIN SELECT RAISE(ABORT, 'kept'); END";
-    until("the table", async || database(&cluster).execute_batch(keep).map_err(|error| error.to_string())).await;
-    until("the problem", async || {
-        let problems = problems_after_a_change().await;
-        if problems.contains("old checkpoints are accumulating") { Ok(()) } else { Err(problems) }
-    })
-    .await;
-    database(&cluster).execute_batch("DROP TRIGGER keep").unwrap();
-    until("the problem to be resolved", async || {
-        let problems = problems_after_a_change().await;
-        if problems.is_empty() { Ok(()) } else { Err(problems) }
-    })
-    .await;
 }
 
 async fn failing_expiry_is_reported(engine: Engine) {

@@ -3,15 +3,9 @@
 //! `auto_explain` logs every statement that the node executes, including those inside functions, so a new statement is
 //! checked as soon as the workload reaches it.
 
-use outpost_tests::{
-    keyed::{
-        v1::{Guest, VisitsHandle},
-        visits,
-    },
-    post::{
-        self, Desk,
-        v1::{Batch, SourceHandle},
-    },
+use outpost_tests::post::{
+    self, Desk,
+    v1::{Batch, SourceHandle},
 };
 
 use super::{
@@ -44,8 +38,6 @@ const REQUIRED: &[&str] = &[
     "WITH chunk",
     "sum(length(request))",
     "UPDATE outpost_fence",
-    "SELECT parts",
-    "DELETE FROM outpost_checkpoints",
     "pg_stat_archiver",
     "SELECT key FROM outpost_index_entries WHERE module = $1",
     "name = _names[_claim]",
@@ -96,9 +88,7 @@ const BACKLOG: &str = "
     INSERT INTO outpost_collections SELECT int8send(n), 'cards', int8send(n) FROM generate_series(1, 40000) AS n;
     INSERT INTO outpost_collection_rows SELECT int8send(n), 'lines', '', 1, '0' FROM generate_series(1, 40000) AS n;
     INSERT INTO outpost_deletions
-    SELECT 'other', int8send(n), n, 'released', 0, n FROM generate_series(1000, 40000) AS n;
-    INSERT INTO outpost_checkpoints
-    SELECT 'other/' || n, repeat('0', 200), 0, 1, 1, '' FROM generate_series(1, 10000) AS n";
+    SELECT 'other', int8send(n), n, 'released', 0, n FROM generate_series(1000, 40000) AS n";
 
 /// Simulates an `ANALYZE` at a time when the tables only contained dead rows. The planner then expects no rows, however
 /// large the tables become.
@@ -200,13 +190,12 @@ impl ExplainingServer {
     }
 }
 
-/// Makes calls that write and delete entities, and that cause deliveries, reminders and checkpoints.
+/// Makes calls that write and delete entities, and that cause deliveries and reminders.
 async fn make_calls(cluster: &TestCluster, desk: &Desk, key: &str) {
     let counters: CounterHandle = cluster.handle("n1");
     counters.add_once(with_id(add("ada", 1), key)).await.unwrap();
     let later = Later { step: Some(Box::new(Step { deletes: true, ..add(key, 0) })), after_ms: 0, every_ms: 0 };
     counters.add(Step { later: Some(Box::new(later)), ..add(key, 1) }).await.unwrap();
-    cluster.handle::<VisitsHandle>("n1").visit(Guest::default()).await.unwrap();
 
     // The second event becomes a dead letter, and is then read back from the store to be retried.
     desk.refused().insert((key.to_owned(), 2));
@@ -261,10 +250,7 @@ async fn cost_of_a_statement_is_independent_of_statistics_and_backlog() {
     let shared = Arc::clone(&desk);
     let rig = CardRig::new(|module| indexed(module).index(TEXT));
     let cards = Arc::clone(&rig);
-    let program = move || {
-        let checkpointed = visits().state(StateClass::Checkpointed { every: Duration::from_millis(100) });
-        cards.add_to(post::app(&shared), "n1").add(DURABLE(counter(&Arc::default(), PLAIN))).add(checkpointed)
-    };
+    let program = move || cards.add_to(post::app(&shared), "n1").add(DURABLE(counter(&Arc::default(), PLAIN)));
     let setup = nodes(1).set("store.url", &database.server.url()).set("delivery.max_attempts", "1");
     let mut cluster = setup.start(program).await;
     cluster.wait_idle().await;
@@ -281,7 +267,7 @@ async fn cost_of_a_statement_is_independent_of_statistics_and_backlog() {
         use_queries(&cluster, &rig, statistics).await;
         run_operator_commands(&cluster).await;
 
-        // A restart activates all shards, restores the checkpoint and makes expiry start from the oldest response.
+        // A restart activates all shards and makes expiry start from the oldest response.
         cluster.stop("n1").await;
         let expired =
             "INSERT INTO outpost_answers SELECT 'counter', '', int8send(n), 50000, '' FROM generate_series(1, 20) AS n";

@@ -2,12 +2,12 @@
 
 use std::sync::Mutex;
 
-use outpost::{BoxError, DurableMap, SerdeState, State, testing::NoServices};
+use outpost::{BoxError, DurableMap, testing::NoServices};
 use serde::{Deserialize, Serialize};
 
 use super::*;
 
-on_both_engines!(value_is_read_back_equal_or_refused_and_sql_sees_it, large_checkpoint_is_read_at_the_next_start);
+on_both_engines!(value_is_read_back_equal_or_refused_and_sql_sees_it);
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Money {
@@ -65,19 +65,4 @@ async fn value_is_read_back_equal_or_refused_and_sql_sees_it(engine: Engine) {
     let wallets = last.lock().unwrap().take().unwrap();
     assert_eq!(wallets.read("ada", Money::clone).await.unwrap(), odd);
     assert_eq!(wallets.read("bob", Money::clone).await.unwrap(), Money::default());
-}
-
-async fn large_checkpoint_is_read_at_the_next_start(engine: Engine) {
-    let last = Last::<State<SerdeState<String>>>::default();
-    let shared = Arc::clone(&last);
-    let class = StateClass::Checkpointed { every: Duration::from_millis(10) };
-    let mut cluster = engine.nodes(1).start(move || app(keeping(&shared).state(class))).await;
-    wait_serving(&cluster, "wallets", |_| true).await;
-    let text = "x".repeat(1_200_000);
-    last.lock().unwrap().take().unwrap().write().clone_from(&text);
-    cluster.stop("n1").await;
-    assert_eq!(engine.sql("SELECT max(parts) FROM outpost_checkpoints").await, ["2"]);
-    cluster.restart("n1").await;
-    wait_serving(&cluster, "wallets", |_| true).await;
-    assert!(*last.lock().unwrap().take().unwrap().read() == text);
 }
