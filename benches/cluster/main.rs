@@ -92,7 +92,7 @@ const OPTIONS: &str = "  \
   --connections N        Client connections in `hop` and `balancing` [default: 4]
   --load BYTESxCALLS     Workload for `remote`, such as 100x64 for 100 B with 64 calls in flight (repeatable)
   --moves N              Number of times to move a stateful module [default: 50]
-  --encrypt-gossip       Encrypt gossip in `scale`
+  --secret               Encrypt gossip and use mutual TLS in `scale`
   --modules N            Number of modules in `scale` [default: 1]
   --start-concurrency N  Number of nodes that `scale` starts concurrently [default: all]
   --set KEY=VALUE        Override a node setting in `scale` (repeatable)
@@ -112,7 +112,7 @@ fn main() {
         connections: 4,
         moves: 50,
         loads: Vec::new(),
-        encrypt_gossip: false,
+        secret: false,
         modules: 1,
         hold: Duration::ZERO,
         start_concurrency: usize::MAX,
@@ -140,7 +140,7 @@ fn main() {
             "--help" => return help(),
             benchmark if BENCHMARKS.iter().any(|(known, _)| *known == benchmark) => selected.push(word),
             "--targets" => selected.extend(targets::BENCHMARKS.map(str::to_owned)),
-            "--encrypt-gossip" => plan.encrypt_gossip = true,
+            "--secret" => plan.secret = true,
             "--modules" => plan.modules = number(words.next()),
             "--start-concurrency" => plan.start_concurrency = number::<usize>(words.next()).max(1),
             "--set" => {

@@ -284,7 +284,10 @@ impl Nodes {
             ("ingress.tls.key", ingress.key),
         ];
         let paths = files.map(|(key, path)| (key, path.to_str().expect("path is not valid UTF-8").to_owned()));
-        [("cluster.name", "test".to_owned())].into_iter().chain(paths).collect()
+        [("cluster.name", "test".to_owned()), ("cluster.secret", authority::SECRET.to_owned())]
+            .into_iter()
+            .chain(paths)
+            .collect()
     }
 
     /// Opens a tonic channel to `address`, using TLS if the cluster has a CA.

@@ -18,8 +18,8 @@ pub(crate) struct Plan {
     pub(crate) moves: usize,
     /// Workloads for the `remote` benchmark.
     pub(crate) loads: Vec<Workload>,
-    /// Whether the `scale` benchmark encrypts gossip.
-    pub(crate) encrypt_gossip: bool,
+    /// Whether the `scale` benchmark sets `cluster.secret`.
+    pub(crate) secret: bool,
     /// Number of modules in the `scale` benchmark.
     pub(crate) modules: usize,
     /// How long the `scale` benchmark keeps its cluster running after it has finished measuring.

@@ -1,12 +1,12 @@
 //! Benchmarks a large cluster. All nodes run in one process because separate processes would need too much memory.
 
-use std::{fs, path::Path, sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use futures_util::stream::{self, StreamExt as _};
 use outpost::{ConfigSources, Context, Module, Node, measure::renamed};
 use outpost_proto::admin::v1::{Cluster, MoveRequest, TrafficRequest, WatchRequest, admin_client::AdminClient};
 use outpost_tests::{
-    authority::gossip_keys,
+    authority,
     measure::{Echo, ask, cpu_of, echo_app, median, resident_kib_of, runtime},
     v1::{relay_client::RelayClient, relay_server::RelayServer},
 };
@@ -76,11 +76,7 @@ async fn measure(count: usize, plan: &Plan, report: &mut Report) -> Vec<Cell> {
     let own = std::process::id();
     let memory = resident_kib_of(own) as f64;
     let started_at = Instant::now();
-    let keys = plan.encrypt_gossip.then(|| dir.path().join("gossip.keys"));
-    if let Some(keys) = &keys {
-        fs::write(keys, gossip_keys(&[7])).expect("failed to write gossip keys");
-    }
-    let (nodes, errors) = start(count, plan, dir.path(), keys.as_deref()).await;
+    let (nodes, errors) = start(count, plan, dir.path()).await;
     let started = started_at.elapsed();
     eprintln!(
         "{started:.0?}: nodes started; inspect them with `outpost status --node {}`",
@@ -89,7 +85,7 @@ async fn measure(count: usize, plan: &Plan, report: &mut Report) -> Vec<Cell> {
     if !errors.is_empty() {
         report.note(&format!("**{} of {count} nodes failed to start; first error: {}**", errors.len(), errors[0]));
     }
-    let admins: Vec<Admin> = nodes.iter().filter_map(|node| Some(admin(node.admin_address()?))).collect();
+    let admins: Vec<Admin> = nodes.iter().filter_map(|node| Some(admin(node.admin_address()?, plan))).collect();
     let spread = timeout(LIMIT * 5, until_even(&admins[0])).await.map(|()| started_at.elapsed());
     eprintln!("{:.0?}: modules balanced", started_at.elapsed());
     let missing = until_all(&admins, |view| ready(view) == nodes.len()).await;
@@ -175,12 +171,15 @@ async fn cpu_percent(work: impl AsyncFn()) -> f64 {
 
 type Admin = AdminClient<Channel>;
 
-fn admin(address: std::net::SocketAddr) -> Admin {
+fn admin(address: std::net::SocketAddr, plan: &Plan) -> Admin {
+    if plan.secret {
+        return AdminClient::new(authority::connection(address, &authority::secret_operator()));
+    }
     AdminClient::new(Endpoint::try_from(format!("http://{address}")).expect("invalid URI").connect_lazy())
 }
 
 /// Starts a seed node followed by the remaining nodes. Returns the running nodes and any startup errors.
-async fn start(count: usize, plan: &Plan, dir: &Path, keys: Option<&Path>) -> (Vec<Node>, Vec<String>) {
+async fn start(count: usize, plan: &Plan, dir: &Path) -> (Vec<Node>, Vec<String>) {
     let additional = (1..plan.modules).map(|index| &*format!("many.v1.Service{index}").leak());
     let services: Vec<&'static str> = [RELAY].into_iter().chain(additional).collect();
     let start = |number: usize, sources: ConfigSources| {
@@ -191,10 +190,7 @@ async fn start(count: usize, plan: &Plan, dir: &Path, keys: Option<&Path>) -> (V
             true => sources.set("node.data_dir", &dir.join(number.to_string()).display().to_string()),
             false => sources,
         };
-        let sources = match keys {
-            Some(keys) => sources.set("trust.gossip_keys", &keys.display().to_string()),
-            None => sources,
-        };
+        let sources = if plan.secret { sources.set("cluster.secret", authority::SECRET) } else { sources };
         async move { app.start(&sources.set("node.name", &format!("node-{number}"))).await }
     };
     let mut nodes = Vec::new();

@@ -1,6 +1,5 @@
 //! The command-line interface. Each top-level command has its own module.
 
-pub(crate) mod ca;
 pub(crate) mod call;
 pub(crate) mod cluster;
 pub(crate) mod common;
@@ -9,7 +8,6 @@ pub(crate) mod dashboard;
 pub(crate) mod delivery;
 pub(crate) mod dev;
 pub(crate) mod entity;
-pub(crate) mod keyring;
 pub(crate) mod module;
 pub(crate) mod moving;
 pub(crate) mod new;
@@ -22,10 +20,10 @@ pub(crate) mod token;
 use clap::{Parser, Subcommand};
 
 use self::{
-    ca::CaCommand, call::CallArgs, cluster::ClusterCommand, context::ContextCommand, dashboard::DashboardArgs,
-    delivery::DeliveryCommand, dev::DevArgs, entity::EntityCommand, keyring::KeyringCommand, module::ModuleCommand,
-    moving::MoveArgs, new::NewArgs, node::NodeCommand, placement::PlacementCommand, secret::SecretCommand,
-    status::StatusArgs, token::TokenCommand,
+    call::CallArgs, cluster::ClusterCommand, context::ContextCommand, dashboard::DashboardArgs,
+    delivery::DeliveryCommand, dev::DevArgs, entity::EntityCommand, module::ModuleCommand, moving::MoveArgs,
+    new::NewArgs, node::NodeCommand, placement::PlacementCommand, secret::SecretCommand, status::StatusArgs,
+    token::TokenCommand,
 };
 use crate::exit;
 
@@ -99,14 +97,6 @@ pub(crate) enum Command {
     /// Generate the secret that nodes and operators derive their credentials from.
     #[command(subcommand, after_help = secret::EXAMPLES)]
     Secret(SecretCommand),
-    /// Issue and revoke node and operator certificates.
-    ///
-    /// Use this if you don't already have a certificate authority.
-    #[command(subcommand, after_help = ca::EXAMPLES)]
-    Ca(CaCommand),
-    /// Manage gossip encryption keys.
-    #[command(subcommand, after_help = keyring::EXAMPLES)]
-    Keyring(KeyringCommand),
     /// Generate tokens for operators who have no certificate.
     #[command(subcommand, after_help = token::EXAMPLES)]
     Token(TokenCommand),
@@ -169,19 +159,7 @@ mod tests {
 
     #[test]
     fn group_without_subcommand_prints_its_help() {
-        for group in [
-            "module",
-            "node",
-            "placement",
-            "delivery",
-            "entity",
-            "cluster",
-            "secret",
-            "ca",
-            "keyring",
-            "token",
-            "context",
-        ] {
+        for group in ["module", "node", "placement", "delivery", "entity", "cluster", "secret", "token", "context"] {
             let error = Cli::try_parse_from(["outpost", group]).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand, "{group}");
             assert!(error.to_string().contains(&format!("Usage: outpost {group} <COMMAND>")), "{error}");

@@ -277,8 +277,7 @@ fn credentials(files: &CredentialFiles) -> Result<Credentials, CliError> {
         let path = match bad.part {
             CredentialsPart::Certificate => &files.certificate,
             CredentialsPart::Key => &files.key,
-            // The CLI doesn't load a CRL, so `Revocations` cannot occur here.
-            CredentialsPart::TrustAnchors | CredentialsPart::Revocations => &files.ca,
+            CredentialsPart::TrustAnchors => &files.ca,
         };
         CliError::InvalidInput(format!("{}: {}", path.display(), bad.problem))
     })

@@ -252,14 +252,14 @@ impl Context {
     }
 
     /// Creates the context for an `outpost dev` cluster.
-    pub(crate) fn local(dir: PathBuf, admin: SocketAddr, ingress: SocketAddr, files: Option<CredentialFiles>) -> Self {
+    pub(crate) fn local(dir: PathBuf, admin: SocketAddr, ingress: SocketAddr, secret_file: Option<PathBuf>) -> Self {
         Self {
             node: Some(admin.to_string()),
             kubernetes: None,
-            secret_file: None,
-            certificate: files.as_ref().map(|files| files.certificate.clone()),
-            key: files.as_ref().map(|files| files.key.clone()),
-            ca: files.map(|files| files.ca),
+            secret_file,
+            certificate: None,
+            key: None,
+            ca: None,
             cluster: None,
             token_file: None,
             ingress: Some(ingress.to_string()),
@@ -371,8 +371,16 @@ mod tests {
     fn contexts_file_round_trips() {
         let mut contexts = two();
         let files = CredentialFiles { certificate: "/c".into(), key: "/k".into(), ca: "/a".into() };
-        let whole =
-            Context::local("/shop".into(), ([127, 0, 0, 1], 3).into(), ([127, 0, 0, 1], 2).into(), Some(files.clone()));
+        let local =
+            Context::local("/shop".into(), ([127, 0, 0, 1], 3).into(), ([127, 0, 0, 1], 2).into(), Some("/s".into()));
+        assert_eq!(local.security(), Some(ConnectionSecurity::Secret("/s".into())));
+        let whole = Context {
+            secret_file: None,
+            certificate: Some("/c".into()),
+            key: Some("/k".into()),
+            ca: Some("/a".into()),
+            ..local
+        };
         assert_eq!(whole.security(), Some(ConnectionSecurity::Certificate(files)));
         contexts.contexts.insert("c".to_owned(), whole);
         let cluster = Context {

@@ -30,7 +30,7 @@ use std::{
     future::pending,
     io,
     net::SocketAddr,
-    path::Path,
+    path::{Path, PathBuf},
     pin::pin,
     time::Duration,
 };
@@ -42,7 +42,6 @@ use flags::NodeFlags;
 use fleet::{Fleet, FleetAction, FleetEvent};
 use futures_util::{Stream, StreamExt as _};
 use lines::LinePrefix;
-use outpost_identity::Role;
 use overrides::Overrides;
 use ports::PortBlock;
 use probe::Probe;
@@ -55,14 +54,13 @@ use tokio::{
     task::JoinSet,
     time::{self, Instant},
 };
-use work_dir::{WorkDir, absolute};
+use work_dir::{SecretFile, WorkDir, absolute};
 
 use crate::{
     args::dev::DevArgs,
-    ca::{CertificateAuthority, IssuedCertificate},
     connect::AdminTarget,
-    context::{ConnectionSecurity, Context, CredentialFiles, LocalContext},
-    error::{CliError, authority::CaError, dev::DevError},
+    context::{ConnectionSecurity, Context, LocalContext},
+    error::{CliError, dev::DevError},
     exit,
     output::Output,
     text::{colors, count},
@@ -74,17 +72,15 @@ pub(crate) async fn run(args: &DevArgs, out: &mut Output) -> Result<(), CliError
     let mut signals = Signals::listen().map_err(DevError::Signals)?;
     let dir = WorkDir::open(&args.dir)?;
     let root = &dir.path;
-    let trust = if args.insecure { None } else { Some(DevCa::open(root, &flags::cluster(&args.settings))?) };
+    let secret = if args.insecure { None } else { Some(dir.secret()?) };
     let mut builds = pin!(Builder::events(source, args.watch.then(|| root.clone().into())).fuse());
-    let operator = trust.as_ref().map(DevCa::operator).transpose()?;
     let stdin = Some(BufReader::new(tokio::io::stdin()).lines());
     let mut session = DevSession {
         args,
         arguments,
         dir,
         stdin,
-        trust,
-        operator,
+        secret,
         ports: Vec::new(),
         claims: Vec::new(),
         overrides: Overrides::default(),
@@ -122,39 +118,6 @@ async fn source(args: &DevArgs) -> Result<(ProgramSource, &[OsString]), DevError
     }
 }
 
-/// The local cluster's CA, stored in the `trust` subdirectory of the working directory.
-struct DevCa {
-    dir: String,
-    authority: CertificateAuthority,
-    cluster: String,
-}
-
-impl DevCa {
-    fn open(root: &str, cluster: &str) -> Result<Self, CaError> {
-        const CA_VALIDITY_DAYS: u32 = 10 * 365;
-        let dir = format!("{root}/trust");
-        let path = Path::new(&dir);
-        if !CertificateAuthority::certificate_path(path).exists() {
-            CertificateAuthority::init(path, "outpost.local", CA_VALIDITY_DAYS)?;
-        }
-        let authority = CertificateAuthority::open(path)?;
-        Ok(Self { dir, authority, cluster: cluster.to_owned() })
-    }
-
-    /// Issues an operator certificate for the CLI to use.
-    fn operator(&self) -> Result<CredentialFiles, CaError> {
-        let issued = self.issue(Role::Operator("dev".to_owned()))?;
-        let ca = CertificateAuthority::certificate_path(Path::new(&self.dir));
-        Ok(CredentialFiles { certificate: issued.certificate, key: issued.key, ca })
-    }
-
-    fn issue(&self, role: Role) -> Result<IssuedCertificate, CaError> {
-        // Nodes get a new certificate on every start, so this only has to outlast a single run.
-        const DAYS: u32 = 90;
-        self.authority.issue(&self.cluster, role, DAYS)
-    }
-}
-
 /// The I/O side of `outpost dev`, which feeds events to the [`Fleet`] state machine and executes the resulting actions.
 struct DevSession<'a> {
     args: &'a DevArgs,
@@ -162,9 +125,8 @@ struct DevSession<'a> {
     arguments: &'a [OsString],
     dir: WorkDir,
     stdin: ConsoleInput,
-    trust: Option<DevCa>,
-    /// Operator credentials, or `None` with `--insecure`.
-    operator: Option<CredentialFiles>,
+    /// The cluster secret, or `None` with `--insecure`.
+    secret: Option<SecretFile>,
     /// Port block assigned to each node.
     ports: Vec<PortBlock>,
     /// Sockets held open to keep other `outpost dev` processes from using the same port blocks.
@@ -239,10 +201,14 @@ impl DevSession<'_> {
         Ok(())
     }
 
+    fn secret_path(&self) -> Option<PathBuf> {
+        self.secret.as_ref().map(|secret| secret.path.clone())
+    }
+
     /// Registers a temporary context so that other `outpost` commands can find this cluster.
     async fn context(&mut self, front: PortBlock) -> Result<Option<LocalContext>, CliError> {
         let dir = absolute(Path::new("."))?;
-        match LocalContext::begin(Context::local(dir.into(), front.admin(), front.ingress(), self.operator.clone())) {
+        match LocalContext::begin(Context::local(dir.into(), front.admin(), front.ingress(), self.secret_path())) {
             Ok(local) => Ok(Some(local)),
             Err(error) => {
                 self.print_status(&format!(
@@ -264,9 +230,8 @@ impl DevSession<'_> {
         let nodes = count(self.ports.len(), "node");
         let known = &self.dir.known_nodes;
         let state = if known.is_empty() { "new" } else { "from an earlier run; delete it to start fresh" };
-        let contents = if self.trust.is_some() { "data and certificates" } else { "data" };
         let program = build.origin.display();
-        let mut lines = vec![format!("running {nodes} of {program}; {contents} in {} ({state})", self.dir.path)];
+        let mut lines = vec![format!("running {nodes} of {program}; data in {} ({state})", self.dir.path)];
         lines.push(format!("any     ingress {}  admin {}", front.ingress(), front.admin()));
         for (index, block) in self.ports.iter().enumerate() {
             let [ingress, admin, cluster] = [block.ingress(), block.admin(), block.cluster()];
@@ -382,8 +347,7 @@ impl DevSession<'_> {
             FleetAction::Probe(node, run) => {
                 // If no ports could be reserved for the node, it was never spawned and there is nothing to probe.
                 if let Some(health) = self.ports.get(node).map(|ports| ports.health()) {
-                    let security =
-                        self.operator.clone().map_or(ConnectionSecurity::Plain, ConnectionSecurity::Certificate);
+                    let security = self.secret_path().map_or(ConnectionSecurity::Plain, ConnectionSecurity::Secret);
                     let nodes = self.ports.iter().map(|ports| AdminTarget::local(ports.admin().port(), &security));
                     let nodes = nodes.collect::<Result<_, _>>()?;
                     let ready = Probe { node, health, nodes, same_build: running.fleet.same_build(node) }.ready();
@@ -419,18 +383,14 @@ impl DevSession<'_> {
         Ok(Ok(()))
     }
 
-    /// Creates the node's data directory and certificate, and assembles its command line.
+    /// Creates the node's data directory and assembles its command line.
     fn program_of(&self, node: usize, build: &Build) -> Result<child::SpawnConfig, CliError> {
         let data_dir = flags::data_dir(&self.dir.path, node);
         fs::create_dir_all(&data_dir).map_err(|error| DevError::Dir { path: data_dir.clone().into(), error })?;
-        if let Some(trust) = &self.trust {
-            trust.issue(Role::Node(flags::name(node)))?;
-        }
         // The user's settings go last so that they take precedence.
         let settings: Vec<_> = self.overrides.setting().into_iter().chain(self.args.settings.clone()).collect();
         let flags = NodeFlags {
             node,
-            trust: self.trust.as_ref().map(|trust| trust.dir.as_str()),
             ports: &self.ports,
             dir: &self.dir.path,
             // Use the initial node count, because nodes added later join the existing cluster.
@@ -441,6 +401,7 @@ impl DevSession<'_> {
         Ok(child::SpawnConfig {
             path: build.path(),
             arguments: arguments.collect(),
+            secret: self.secret.as_ref().map(|secret| secret.value.clone()),
             colors: colors(),
             lock: self.dir.lock()?,
         })

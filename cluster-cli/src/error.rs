@@ -1,6 +1,5 @@
 //! Error types and their mapping to exit codes.
 
-pub(crate) mod authority;
 pub(crate) mod context;
 pub(crate) mod dev;
 pub(crate) mod document;
@@ -11,8 +10,8 @@ pub(crate) mod version;
 use std::{io, path::PathBuf, time::Duration};
 
 use self::{
-    authority::CaError, context::ContextError, dev::DevError, document::ReadDocumentError, new::NewProjectError,
-    unreachable::Unreachable, version::CompatError,
+    context::ContextError, dev::DevError, document::ReadDocumentError, new::NewProjectError, unreachable::Unreachable,
+    version::CompatError,
 };
 use crate::{
     address::Address, exit, json::ParseJsonError, names::LookupError, status::ServerError, tunnel::TunnelError,
@@ -90,8 +89,6 @@ pub(crate) enum CliError {
     #[error("{0}")]
     New(#[from] NewProjectError),
     #[error("{0}")]
-    Authority(#[from] CaError),
-    #[error("{0}")]
     Version(#[from] CompatError),
     #[error("{0}")]
     Context(#[from] ContextError),
@@ -156,7 +153,6 @@ impl CliError {
             | Self::OneMessage { .. }
             | Self::NoMessages { .. }
             | Self::File { .. }
-            | Self::Authority(_)
             | Self::Context(_)
             | Self::Version(_)
             | Self::InvalidInput(_)

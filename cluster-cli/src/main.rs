@@ -43,7 +43,6 @@ mod address;
 mod admin;
 mod args;
 mod ask;
-mod ca;
 mod call;
 mod compat;
 mod connect;
@@ -58,7 +57,6 @@ mod exit;
 mod files;
 mod inspect;
 mod json;
-mod keyring;
 mod metadata;
 mod modify;
 mod names;
@@ -153,8 +151,6 @@ async fn run(cli: Cli) -> Result<(), CliError> {
             ClusterCommand::AdoptStore(args) => modify::adopt::store(&args, out).await,
         },
         Command::Secret(command) => secret::run(&command, out).await,
-        Command::Ca(command) => ca::run(&command, out).await,
-        Command::Keyring(command) => keyring::run(&command, out).await,
         Command::Token(command) => token::run(&command, out).await,
         Command::Context(command) => context::run(&command, out).await,
         Command::Completions { shell } => {

@@ -7,7 +7,7 @@ use outpost_identity::{Role, is_segment, secret::ClusterSecret};
 use crate::{args::secret::SecretCommand, error::CliError, output::Output};
 
 /// The environment variable for `cluster.secret`, which the CLI shares with the nodes.
-const VARIABLE: &str = "OUTPOST_CLUSTER__SECRET";
+pub(crate) const VARIABLE: &str = "OUTPOST_CLUSTER__SECRET";
 
 pub(crate) async fn run(command: &SecretCommand, out: &mut Output) -> Result<(), CliError> {
     match command {

@@ -2,18 +2,16 @@
 //!
 //! - [`Identity`]: the SPIFFE ID in a certificate.
 //! - [`mutual`]: mutual TLS configuration and certificate verification.
-//! - [`revocation`]: certificate revocation lists (CRLs).
 //! - [`secret`]: the cluster secret, from which nodes and operators can derive their credentials.
 //! - [`token`]: operator bearer tokens.
-//! - [`keyring`]: gossip encryption keys.
+//! - [`gossip`]: gossip encryption keys.
 //! - [`postgres`]: verification of PostgreSQL server certificates.
 
+pub mod gossip;
 mod hex;
-pub mod keyring;
 pub mod mutual;
 mod name;
 pub mod postgres;
-pub mod revocation;
 pub mod secret;
 pub mod token;
 

@@ -2,15 +2,14 @@
 //! [`Identity`].
 //!
 //! rustls matches certificates against hostnames, whereas our identities are URIs. The verifiers in this module
-//! therefore skip name verification, and only check that the certificate was signed by a trusted CA, is valid for this
-//! purpose at the current time, and has not been revoked. The identity must be checked with [`peer`] after the
-//! handshake, before any application data is exchanged.
+//! therefore skip name verification, and only check that the certificate was signed by a trusted CA and is valid for
+//! this purpose at the current time. The identity must be checked with [`peer`] after the handshake, before any
+//! application data is exchanged.
 
 use std::{fmt, io, sync::Arc, time::Duration};
 
 use rustls::{
-    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, OtherError, RootCertStore, ServerConfig,
-    SignatureScheme,
+    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme,
     client::{
         Resumption, WantsClientCert,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -18,16 +17,12 @@ use rustls::{
     },
     crypto::{CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject as _},
-    server::{
-        ClientCertVerifierBuilder, ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier,
-        danger::ClientCertVerifier,
-    },
+    server::{ParsedCertificate, WebPkiClientVerifier, danger::ClientCertVerifier},
     version::TLS13,
 };
-use webpki::{EndEntityCert, KeyUsage, RevocationOptionsBuilder, UnknownStatusPolicy};
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, parse_x509_certificate, time::ASN1Time};
 
-use crate::{Identity, revocation::RevocationLists};
+use crate::Identity;
 
 /// TLS configuration for one side of a mutual TLS connection, built from its certificate, private key and trusted CAs.
 #[derive(Debug, Clone)]
@@ -57,11 +52,9 @@ pub enum CredentialsPart {
     Key,
     /// The trusted CA certificates.
     TrustAnchors,
-    /// The certificate revocation lists.
-    Revocations,
 }
 
-/// Error returned when a certificate, private key, CA bundle or CRL is invalid.
+/// Error returned when a certificate, private key or CA bundle is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CredentialsError {
     /// The input that failed validation.
@@ -76,7 +69,6 @@ impl fmt::Display for CredentialsError {
             CredentialsPart::Certificate => "invalid certificate",
             CredentialsPart::Key => "invalid private key",
             CredentialsPart::TrustAnchors => "invalid CA bundle",
-            CredentialsPart::Revocations => "invalid CRL file",
         };
         write!(f, "{part}: {}", self.problem)
     }
@@ -98,35 +90,21 @@ impl Credentials {
         authorities: &[u8],
         now: Duration,
     ) -> Result<Self, CredentialsError> {
-        Self::with_revocations(certificate, key, authorities, None, now)
-    }
-
-    /// Like [`from_pem`](Self::from_pem), but also checks certificates against the given CRLs (see [`RevocationLists`]).
-    ///
-    /// # Errors
-    /// Returns [`CredentialsError`] if any of the inputs is invalid.
-    pub fn with_revocations(
-        certificate: &[u8],
-        key: &[u8],
-        authorities: &[u8],
-        revocations: Option<&[u8]>,
-        now: Duration,
-    ) -> Result<Self, CredentialsError> {
         let bad = |part, problem: String| CredentialsError { part, problem };
         let chain = certificates(certificate).map_err(|problem| bad(CredentialsPart::Certificate, problem))?;
         let key = PrivateKeyDer::from_pem_slice(key)
             .map_err(|error| bad(CredentialsPart::Key, format!("expected a PEM-encoded private key: {error}")))?;
         let info = parse_certificate(&chain[0]).map_err(|problem| bad(CredentialsPart::Certificate, problem))?;
-        let trusted = TrustAnchors::from_pem(authorities, revocations)?;
+        let roots = roots(authorities).map_err(|problem| bad(CredentialsPart::TrustAnchors, problem))?;
 
         let provider = Arc::new(aws_lc_rs::default_provider());
         // rustls fixes whether a client certificate is required when the verifier is built, so we need one verifier for
         // each mode.
-        let clients = trusted.clients(Arc::clone(&provider));
+        let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
         let optional_auth = clients.clone().allow_unauthenticated().build();
         let built = clients.build().and_then(|clients| Ok((clients, optional_auth?)));
         let (clients, optional_auth) = built.map_err(|error| bad(CredentialsPart::TrustAnchors, error.to_string()))?;
-        let server_verifier = ServerVerifier { trusted, algorithms: provider.signature_verification_algorithms };
+        let server_verifier = ServerVerifier { roots, algorithms: provider.signature_verification_algorithms };
         // The same certificate is used to accept and to initiate connections, so it must be valid in both roles.
         let at = UnixTime::since_unix_epoch(now);
         let as_server = server_verifier.verify(&chain[0], &chain[1..], at);
@@ -170,18 +148,6 @@ impl Credentials {
         })
     }
 
-    /// Returns the earliest `nextUpdate` time of the CRLs, relative to the Unix epoch, or `None` if no CRLs are
-    /// configured.
-    #[must_use]
-    pub fn crl_next_update(&self) -> Option<Duration> {
-        self.server_verifier.trusted.crls.as_ref().map(|crls| crls.due)
-    }
-
-    #[cfg(test)]
-    pub(crate) fn verifier(&self) -> &impl ServerCertVerifier {
-        &self.server_verifier
-    }
-
     /// Returns `true` if a previously presented certificate chain is still valid at time `now` (relative to the Unix
     /// epoch).
     #[must_use]
@@ -198,8 +164,8 @@ impl Credentials {
 /// Returns an error message if the CA bundle is invalid.
 pub fn without_certificate(authorities: &[u8]) -> Result<Arc<ClientConfig>, String> {
     let provider = Arc::new(aws_lc_rs::default_provider());
-    let trusted = TrustAnchors::from_pem(authorities, None).map_err(|bad| bad.problem)?;
-    let server_verifier = ServerVerifier { trusted, algorithms: provider.signature_verification_algorithms };
+    let roots = roots(authorities)?;
+    let server_verifier = ServerVerifier { roots, algorithms: provider.signature_verification_algorithms };
     let client = client(&provider, server_verifier).map_err(|error| describe_error(&error))?;
     Ok(finish_client_config(client.with_no_client_auth()))
 }
@@ -221,36 +187,13 @@ fn finish_client_config(mut client: ClientConfig) -> Arc<ClientConfig> {
     Arc::new(client)
 }
 
-/// A set of trusted CAs along with their CRLs.
-#[derive(Debug, Clone)]
-struct TrustAnchors {
-    roots: Arc<RootCertStore>,
-    crls: Option<RevocationLists>,
-}
-
-impl TrustAnchors {
-    fn from_pem(authorities: &[u8], revocations: Option<&[u8]>) -> Result<Self, CredentialsError> {
-        let bad = |part| move |problem| CredentialsError { part, problem };
-        let authorities = certificates(authorities).map_err(bad(CredentialsPart::TrustAnchors))?;
-        let crls = revocations.map(|crls| RevocationLists::signed_by(&authorities, crls)).transpose();
-        let crls = crls.map_err(bad(CredentialsPart::Revocations))?;
-        let mut roots = RootCertStore::empty();
-        for authority in authorities {
-            roots.add(authority).map_err(|error| bad(CredentialsPart::TrustAnchors)(describe_error(&error)))?;
-        }
-        Ok(Self { roots: Arc::new(roots), crls })
+/// Parses a PEM-encoded CA bundle.
+fn roots(authorities: &[u8]) -> Result<Arc<RootCertStore>, String> {
+    let mut roots = RootCertStore::empty();
+    for authority in certificates(authorities)? {
+        roots.add(authority).map_err(|error| describe_error(&error))?;
     }
-
-    /// Returns a builder for a client certificate verifier that trusts these CAs.
-    fn clients(&self, provider: Arc<CryptoProvider>) -> ClientCertVerifierBuilder {
-        let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&self.roots), provider);
-        match &self.crls {
-            // Check the entire chain for revocation, and accept certificates whose CA has no CRL. This must stay
-            // consistent with `ServerVerifier::verify`.
-            Some(crls) => clients.with_crls(crls.der.clone()).allow_unknown_revocation_status(),
-            None => clients,
-        }
-    }
+    Ok(Arc::new(roots))
 }
 
 /// Extracts the peer's identity from its certificate chain and checks that it belongs to the same cluster as `own`.
@@ -342,32 +285,20 @@ pub fn client_certificate(certificates: &[CertificateDer<'_>]) -> Result<ClientC
 pub struct ClientVerifier {
     /// The rustls verifier to install in a listener's TLS configuration.
     pub verifier: Arc<dyn ClientCertVerifier>,
-    /// Earliest `nextUpdate` time of the CRLs, relative to the Unix epoch, or `None` if no CRLs are configured.
-    pub crl_next_update: Option<Duration>,
 }
 
 impl ClientVerifier {
-    /// Creates a verifier from a PEM-encoded CA bundle and optional CRLs.
+    /// Creates a verifier from a PEM-encoded CA bundle.
     ///
-    /// A client certificate is accepted if it was signed by one of the CAs and has not been revoked. If `required` is
-    /// `false`, clients may also connect without a certificate.
+    /// A client certificate is accepted if it was signed by one of the CAs. If `required` is `false`, clients may also
+    /// connect without a certificate.
     ///
     /// # Errors
-    /// Returns [`CredentialsError`] if the CA bundle or a CRL is invalid.
-    pub fn from_pem(
-        authorities: &[u8],
-        revocations: Option<&[u8]>,
-        provider: Arc<CryptoProvider>,
-        required: bool,
-    ) -> Result<Self, CredentialsError> {
-        let trusted = TrustAnchors::from_pem(authorities, revocations)?;
-        let clients = trusted.clients(provider);
+    /// Returns an error message if the CA bundle is invalid.
+    pub fn from_pem(authorities: &[u8], provider: Arc<CryptoProvider>, required: bool) -> Result<Self, String> {
+        let clients = WebPkiClientVerifier::builder_with_provider(roots(authorities)?, provider);
         let clients = if required { clients } else { clients.allow_unauthenticated() };
-        let bad = |error: VerifierBuilderError| CredentialsError {
-            part: CredentialsPart::TrustAnchors,
-            problem: error.to_string(),
-        };
-        Ok(Self { verifier: clients.build().map_err(bad)?, crl_next_update: trusted.crls.map(|crls| crls.due) })
+        Ok(Self { verifier: clients.build().map_err(|error| error.to_string())? })
     }
 
     /// Returns `true` if a previously presented certificate chain is still valid at time `now` (relative to the Unix
@@ -385,7 +316,7 @@ fn alt_names<'a>(certificate: &'a X509Certificate<'_>) -> Result<&'a [GeneralNam
     Ok(alt_names.map(|extension| &extension.value.general_names[..]).unwrap_or_default())
 }
 
-pub(crate) fn unix_time(time: ASN1Time) -> Duration {
+fn unix_time(time: ASN1Time) -> Duration {
     Duration::from_secs(u64::try_from(time.timestamp()).unwrap_or_default())
 }
 
@@ -414,7 +345,7 @@ fn parse_certificate(certificate: &CertificateDer<'_>) -> Result<CertificateInfo
     Ok(CertificateInfo { identity, from: unix_time(validity.not_before), expires: unix_time(validity.not_after) })
 }
 
-pub(crate) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let found: Vec<_> =
         CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|error| error.to_string())?;
     if found.is_empty() {
@@ -434,7 +365,6 @@ pub fn describe_error(error: &rustls::Error) -> String {
             "certificate is not valid yet; check for clock skew".to_owned()
         }
         Bad::UnknownIssuer => "certificate is not signed by a trusted CA".to_owned(),
-        Bad::Revoked => "certificate has been revoked".to_owned(),
         Bad::BadSignature => "certificate signature does not match the issuing CA".to_owned(),
         Bad::InvalidPurpose | Bad::InvalidPurposeContext { .. } => {
             "certificate must have both the serverAuth and clientAuth extended key usages".to_owned()
@@ -457,10 +387,10 @@ pub fn handshake_error(error: &io::Error) -> Option<String> {
     }
 }
 
-/// A server certificate verifier that checks the signature chain and revocation status, but not the server name.
+/// A server certificate verifier that checks the signature chain, but not the server name.
 #[derive(Debug, Clone)]
 struct ServerVerifier {
-    trusted: TrustAnchors,
+    roots: Arc<RootCertStore>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -471,40 +401,8 @@ impl ServerVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
-        let TrustAnchors { roots, crls } = &self.trusted;
         let parsed = ParsedCertificate::try_from(certificate)?;
-        verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, self.algorithms.all)?;
-        match crls {
-            Some(crls) => self.check_revocation(crls, certificate, intermediates, now),
-            None => Ok(()),
-        }
-    }
-
-    /// Checks that no certificate in the chain has been revoked.
-    ///
-    /// rustls does this for client certificates, but its CRL support for servers is tied to hostname verification, so
-    /// we have to call webpki directly.
-    fn check_revocation(
-        &self,
-        crls: &RevocationLists,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<(), rustls::Error> {
-        let other = |error: webpki::Error| CertificateError::Other(OtherError(Arc::new(error)));
-        let certificate = EndEntityCert::try_from(certificate).map_err(other)?;
-        let crls: Vec<_> = crls.parsed.iter().collect();
-        // Building the options only fails if there are no CRLs, which `RevocationLists` rules out.
-        let revoked = RevocationOptionsBuilder::new(&crls).ok();
-        let revoked = revoked.map(|revoked| revoked.with_status_policy(UnknownStatusPolicy::Allow).build());
-        let all = self.algorithms.all;
-        let roots = &self.trusted.roots.roots;
-        let usage = KeyUsage::server_auth();
-        let verified = certificate.verify_for_usage(all, roots, intermediates, now, usage, revoked, None);
-        verified.map(drop).map_err(|error| match error {
-            webpki::Error::CertRevoked => CertificateError::Revoked.into(),
-            error => other(error).into(),
-        })
+        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, self.algorithms.all)
     }
 }
 

@@ -21,7 +21,7 @@ use rcgen::{
 };
 use rustls::crypto::{aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256, tls13};
 
-use crate::{Identity, Role, hex, keyring::GossipKey, mutual::Credentials};
+use crate::{Identity, Role, gossip::GossipKey, hex, mutual::Credentials};
 
 /// Minimum length of a secret, in characters.
 const MIN_LENGTH: usize = 32;
@@ -277,7 +277,7 @@ mod tests {
         assert_eq!(secret.id(), "db0c08a24b73c367");
         assert_eq!(hex::render(&secret.0[0].ca), "0f74f4ce1ff77292b516b1e4566fa2d06adc3196540427aee26a17607c7587be");
         assert_eq!(
-            secret.gossip_keys()[0].secret(),
+            hex::render(secret.gossip_keys()[0].bytes()),
             "14b1bfaee36ffe6db6959bfb68f95112ff66490517736f3142f01f553ca145df"
         );
         assert_eq!(format!("{secret:?}"), r#"["db0c08a24b73c367"]"#);

@@ -490,7 +490,6 @@ async fn warn_about_plaintext(settings: &Settings, is_behind_proxy: bool) {
     let Settings { ingress, cluster, .. } = settings;
     let ingress_open = ingress.tls.is_none() && !ingress.listen.is_loopback() && !is_behind_proxy;
     let cluster_open = !cluster.listen.is_loopback() && !settings.has_mutual_tls();
-    let gossip_open = !cluster.listen.is_loopback() && !settings.requires_encrypted_gossip();
     let mut minutes = tokio::time::interval(Duration::from_secs(60));
     loop {
         minutes.tick().await;
@@ -501,19 +500,11 @@ async fn warn_about_plaintext(settings: &Settings, is_behind_proxy: bool) {
                  `ingress.tls`"
             );
         }
-        // The warning for a cluster listener without TLS is logged below, so don't warn twice.
-        if gossip_open && !cluster_open {
-            tracing::warn!(
-                listen = %cluster.listen,
-                "gossip is not encrypted, so anyone on the network can read and forge it; set `trust.gossip_keys` and \
-                 leave `trust.plaintext_gossip` at `reject`"
-            );
-        }
         if cluster_open {
             tracing::warn!(
                 listen = %cluster.listen,
                 "cluster listener is exposed without TLS, so anyone on the network can read and modify calls and \
-                 placement; set `cluster.secret`, or configure certificates under `[trust]`"
+                 placement; set `cluster.secret`"
             );
         }
     }

@@ -114,7 +114,7 @@ pub(crate) struct ClusterSettings {
     /// The host can be a DNS name. If that name later resolves to a different address, the node exits with code 5 so
     /// that it can be restarted with the new address.
     pub(crate) advertise: Option<String>,
-    /// Whether to allow a non-loopback address without certificates (`[trust]`). Anyone on the network can then read
+    /// Whether to allow a non-loopback address without a `secret`. Anyone on the network can then read
     /// and modify calls and placement.
     pub(crate) allow_plaintext: bool,
     /// Addresses of other nodes, as `HOST:PORT`.
@@ -238,10 +238,9 @@ impl Default for SupervisionSettings {
     }
 }
 
-/// The node's certificate, keys and trusted CAs.
+/// Files from your own CA, which replace the certificates that are derived from `cluster.secret`.
 ///
-/// The files are reloaded when they change. Setting a certificate enables mutual TLS, which means that other nodes and
-/// operators must present certificates as well.
+/// The files are reloaded when they change. The secret is still required, because it encrypts gossip.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct TrustSettings {
@@ -251,26 +250,6 @@ pub(crate) struct TrustSettings {
     pub(crate) key: Option<PathBuf>,
     /// Path to the PEM-encoded certificates of the trusted CAs.
     pub(crate) ca: Option<PathBuf>,
-    /// Path to PEM-encoded certificate revocation lists (RFC 5280), at most one per CA.
-    pub(crate) crl: Option<PathBuf>,
-    /// Path to a file of gossip encryption keys, one per line. The first key is used for encryption, and any of them
-    /// can be used for decryption. Generate a key with `outpost keyring generate`.
-    pub(crate) gossip_keys: Option<PathBuf>,
-    /// How to handle unencrypted gossip while enabling encryption on a running cluster.
-    pub(crate) plaintext_gossip: PlaintextGossip,
-}
-
-/// How a node with gossip keys handles unencrypted gossip.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum PlaintextGossip {
-    /// Drop unencrypted gossip.
-    #[default]
-    Reject,
-    /// Send encrypted gossip and accept both kinds. This is the second step of enabling encryption.
-    Accept,
-    /// Send unencrypted gossip and accept both kinds. This is the first step of enabling encryption.
-    Send,
 }
 
 /// Settings for the client-facing listener.
@@ -447,8 +426,6 @@ pub(crate) struct TlsSettings {
     /// Path to the PEM-encoded CA certificates used to verify clients. If unset, the node does not request client
     /// certificates.
     pub(crate) client_ca: Option<PathBuf>,
-    /// Path to PEM-encoded certificate revocation lists for `client_ca`, at most one per CA.
-    pub(crate) client_crl: Option<PathBuf>,
     /// Whether clients are required to present a certificate.
     #[serde(default)]
     pub(crate) client_certificates: ClientCertificates,
@@ -1041,19 +1018,9 @@ impl Settings {
         self.cluster.has_secret() && !self.store.url.expose().is_empty() && self.node.data_dir.is_none()
     }
 
-    /// Returns `true` if nodes and operators use mutual TLS.
+    /// Returns `true` if nodes and operators use mutual TLS, and gossip is encrypted.
     pub(crate) fn has_mutual_tls(&self) -> bool {
-        let TrustSettings { certificate, key, ca, .. } = &self.trust;
-        self.cluster.has_secret() || (certificate.is_some() && key.is_some() && ca.is_some())
-    }
-
-    fn has_gossip_keys(&self) -> bool {
-        self.cluster.has_secret() || self.trust.gossip_keys.is_some()
-    }
-
-    /// Returns `true` if gossip is encrypted and unencrypted gossip is rejected.
-    pub(crate) fn requires_encrypted_gossip(&self) -> bool {
-        self.has_gossip_keys() && self.trust.plaintext_gossip == PlaintextGossip::Reject
+        self.cluster.has_secret()
     }
 
     /// Returns the settings for the cluster and admin listeners, derived from the ingress settings.

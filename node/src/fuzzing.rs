@@ -5,12 +5,7 @@
 
 use std::net::SocketAddr;
 
-use outpost_identity::{
-    Identity,
-    keyring::{self, GossipKey},
-    mutual::Credentials,
-    revocation::RevocationLists,
-};
+use outpost_identity::{Identity, gossip::GossipKey, mutual::Credentials};
 use outpost_placement::{
     document::{self, Format},
     state::{Proposal, State},
@@ -29,7 +24,7 @@ use crate::{
     security::{
         ClientIdentity,
         caller_policy::AuthPolicy,
-        gossip_crypto::{GossipDecryptor, GossipEncryptor, Keyring},
+        gossip_crypto::{Ciphers, GossipDecryptor, GossipEncryptor},
         operators::Operators,
         tokens::JwtValidator,
     },
@@ -56,21 +51,21 @@ pub const TARGETS: [Target; 12] = [
 
 /// Decrypts the input as a gossip datagram, then checks that it survives an encryption round trip.
 pub fn sealed_gossip(data: &[u8]) {
-    let ring = Keyring::new(&[GossipKey::new([1; 32])]);
+    let ciphers = Ciphers::new(&[GossipKey::new([1; 32])]);
     let own: SocketAddr = ([127, 0, 0, 1], 7002).into();
     let mut opener = GossipDecryptor::new("fuzz", own);
-    let _ = opener.open(&ring, data, 1000);
+    let _ = opener.open(&ciphers, data, 1000);
     // A node that has the key can encrypt arbitrary content, so exercise that path too.
     let mut encryptor = GossipEncryptor::new("fuzz", own, [2; 8]);
     let mut nonce = 0u8;
-    let sealed = encryptor.seal(&ring, data, own, 1000, || {
+    let sealed = encryptor.seal(&ciphers, data, own, 1000, || {
         nonce = nonce.wrapping_add(1);
         [nonce; 24]
     });
     let Ok(datagrams) = sealed else { return };
     let mut opened = None;
     for datagram in datagrams {
-        opened = opener.open(&ring, &datagram, 1000).expect("a datagram encrypted for this node should decrypt");
+        opened = opener.open(&ciphers, &datagram, 1000).expect("a datagram encrypted for this node should decrypt");
     }
     assert_eq!(opened.map(|opened| opened.message).as_deref(), Some(data), "the message should round-trip");
 }
@@ -132,16 +127,10 @@ pub fn configuration(data: &[u8]) {
     let _ = Configuration::load(&ConfigSources { environment, ..ConfigSources::default() }, &[("cart", None)], &[]);
 }
 
-/// Parses the input as certificates, keys, CRLs, an operator list and a keyring.
+/// Parses the input as certificates, keys and an operator list.
 pub fn trust_files(data: &[u8]) {
     let _ = Credentials::from_pem(data, data, data, std::time::Duration::from_secs(1_800_000_000));
-    // Use the input as both the CA certificate and its CRL.
-    let _ = RevocationLists::from_pem(data, data);
-    let text = String::from_utf8_lossy(data);
-    let _ = Operators::parse(&text);
-    if let Ok(keys) = keyring::parse(&text) {
-        assert_eq!(keyring::parse(&keyring::render(&keys)), Ok(keys), "the keyring should round-trip");
-    }
+    let _ = Operators::parse(&String::from_utf8_lossy(data));
 }
 
 /// Parses the input as a certificate identity.

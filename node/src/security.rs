@@ -3,12 +3,13 @@
 //! ```text
 //! PEM files ─▶ files: load, validate, reload ─▶ tls: rustls configs ─┬─▶ NodeTls: connects to other nodes
 //!                                                                    └─▶ Acceptor: accepts nodes, operators, clients
-//! keyring ───▶ files ─▶ GossipKeys ─▶ gossip_crypto: encrypts gossip
+//! secret ────▶ GossipKeys ─▶ gossip_crypto: encrypts gossip
 //! policies ──▶ files ─▶ OperatorAdmission, CallPolicy: authorize requests
 //! JWK Set ───▶ files or issuer_keys ─▶ tokens: verifies clients' JWTs
 //! ```
 //!
-//! If `cluster.secret` is set, it takes the place of any certificate or keyring file that is not configured.
+//! A node derives its CA and certificate from `cluster.secret`, unless `[trust]` names the files of the user's own CA.
+//! In that case the derived CA is not trusted, so the secret grants no access to the cluster port or the admin API.
 //!
 //! Each node certificate contains the node's identity (see `outpost_identity::Identity`). The connecting side checks
 //! that it reached the node it intended to, and the accepting side checks that the peer belongs to the same cluster.

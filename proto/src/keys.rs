@@ -48,7 +48,7 @@ pub mod gossip {
     pub const POOLS: &str = "pools";
     /// The node's overall load, as a JSON object.
     pub const LOAD: &str = "load";
-    /// The node's certificate expiry, gossip key IDs and any related problems, as a JSON object.
+    /// The node's certificate expiry and any related problems, as a JSON object.
     pub const TRUST: &str = "trust";
 }
 

@@ -441,18 +441,17 @@ async fn expired_client_certificate_admits_no_new_call() {
     assert_eq!(responses.message().await.unwrap().unwrap().text, "certificate spiffe://example.org/web");
 }
 
-/// After revocation, new connections are rejected and existing connections accept no further calls.
+/// Once a CA is removed, new connections are rejected and existing connections accept no further calls.
 #[tokio::test]
-async fn revoked_client_is_rejected() {
+async fn client_of_a_removed_ca_is_rejected() {
+    let removed = Authority::new();
     let authority = Authority::new();
     let server = authority.server_files();
-    let authorities = authority.write("clients.pem", authority.pem());
-    let lists = authority.write("crl.pem", &authority.revocations(&[]));
+    let authorities = authority.write("clients.pem", &format!("{}{}", authority.pem(), removed.pem()));
     let sources = ConfigSources::on_free_ports()
         .set("ingress.tls.certificate", &server.certificate.display().to_string())
         .set("ingress.tls.key", &server.key.display().to_string())
-        .set("ingress.tls.client_ca", &authorities.display().to_string())
-        .set("ingress.tls.client_crl", &lists.display().to_string());
+        .set("ingress.tls.client_ca", &authorities.display().to_string());
     let node = app(ScriptedService::default()).start(&sources).await.unwrap();
     let connect = |(certificate, key): (String, String)| {
         let config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority.pem()));
@@ -462,10 +461,11 @@ async fn revoked_client_is_rejected() {
     };
     let web = "spiffe://example.org/web".to_owned();
     let batch = "spiffe://example.org/batch".to_owned();
-    let [mut of_web, mut of_batch] = [&web, &batch].map(|uri| connect(authority.issue(uri, Kind::Good)));
+    let mut of_web = connect(removed.issue(&web, Kind::Good));
+    let mut of_batch = connect(authority.issue(&batch, Kind::Good));
     assert_eq!(text(of_web.unary(ask()).await).unwrap(), format!("certificate {web}"));
     assert_eq!(text(of_batch.unary(ask()).await).unwrap(), format!("certificate {batch}"));
-    authority.write("crl.pem", &authority.revocations(&[web]));
+    authority.write("clients.pem", authority.pem());
     until("the client to be rejected", async || match text(of_web.clone().unary(ask()).await) {
         Ok(_) => Err("the call succeeded".to_owned()),
         // The client reconnected and failed the handshake.

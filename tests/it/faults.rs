@@ -526,7 +526,12 @@ async fn terminated_node_fails_no_call() {
 
 #[cfg(target_os = "linux")]
 mod networks {
-    use outpost_tests::{authority::gossip_keys, network::Network, processes::seen};
+    use outpost_proto::admin::v1::{WatchRequest, admin_client::AdminClient};
+    use outpost_tests::{
+        authority::{self, SECRET},
+        network::Network,
+        processes::seen,
+    };
 
     use super::*;
 
@@ -662,11 +667,8 @@ mod networks {
             let Some(network) = Network::of(3) else { return };
             let mut fleet = network.fleet(FLEET, &[&labels]);
             if sealed {
-                let keys = fleet.dir().join("gossip.keys");
-                std::fs::write(&keys, gossip_keys(&[7])).unwrap();
-                let told = format!("trust.gossip_keys={}", keys.display());
                 for index in 0..3 {
-                    fleet.node_mut(index).settings.push(told.clone());
+                    fleet.node_mut(index).settings.push(format!("cluster.secret={SECRET}"));
                 }
             }
             network.lose_fragments();
@@ -680,9 +682,29 @@ mod networks {
                 network.heal();
             }
             for index in 0..3 {
-                fleet.settled(index, 3, START).await;
+                if sealed {
+                    let settled = settled_with_secret(fleet.node(index).admin, 3);
+                    tokio::time::timeout(START, settled).await.expect("the cluster should form");
+                } else {
+                    fleet.settled(index, 3, START).await;
+                }
             }
             println!("encrypted: {sealed}; cluster formed after {:.1?}", began.elapsed());
+        }
+    }
+
+    /// Like [`Fleet::settled`], for a node whose admin API requires the cluster secret.
+    async fn settled_with_secret(admin: std::net::SocketAddr, ready: usize) {
+        let mut client = AdminClient::new(authority::connection(admin, &authority::secret_operator()));
+        loop {
+            if let Ok(views) = client.watch(WatchRequest {}).await
+                && let Ok(Some(view)) = views.into_inner().message().await
+                && ready_nodes(&view).len() == ready
+                && all_served(&view)
+            {
+                return;
+            }
+            sleep(Duration::from_millis(50)).await;
         }
     }
 

@@ -3,7 +3,7 @@
 use std::{fs, net::SocketAddr, sync::Arc, time::Duration};
 
 use outpost::{ConfigSources, StartError};
-use outpost_identity::{mutual::Credentials, token::Token};
+use outpost_identity::{Identity, Role, mutual::Credentials, secret::ClusterSecret, token::Token};
 use outpost_proto::{
     admin::v1::{
         ApplyRequest, AuditRequest, AuditResponse, Cluster, CordonRequest, DescribeRequest, DrainRequest, MoveRequest,
@@ -19,7 +19,7 @@ use outpost_proto::{
 };
 use outpost_testkit::{until, within};
 use outpost_tests::{
-    authority::{Authority, Kind, connection, gossip_key, gossip_keys, nameless, node, operator, replace, wall},
+    authority::{Authority, Kind, OTHER_SECRET, SECRET, connection, nameless, node, operator, replace, wall},
     cluster::{self, TestCluster},
     load::Load,
     v1::{Ask, kinds_client::KindsClient},
@@ -81,7 +81,6 @@ async fn cluster_with_certificates_serves_and_moves_modules() {
     let view = cluster.view_at("n1").await;
     for seen in &view.nodes {
         assert!(u128::from(seen.certificate_expires_ms) > wall().as_millis(), "{seen:?}");
-        assert_eq!(seen.gossip_keys, [gossip_key(7).id().to_string()]);
     }
     assert_eq!(view.problems, Vec::<String>::new());
 }
@@ -226,7 +225,6 @@ async fn node_with_unusable_credentials_does_not_start() {
         file("n2.pem", certificate);
         file("n2.key", key);
         file("authorities.pem", authority.pem());
-        file("gossip.keys", &gossip_keys(&[7]));
     };
     let starts = async |cluster: &mut TestCluster| match cluster.try_add("n2").await {
         Err(StartError::Trust(error)) => error.to_string(),
@@ -250,27 +248,50 @@ async fn node_with_unusable_credentials_does_not_start() {
         assert!(!error.contains("PRIVATE KEY"), "{error}");
     }
     put(&good);
-    file("gossip.keys", "0123");
-    let error = starts(&mut cluster).await;
-    assert!(error.contains("line 1") && !error.contains("0123"), "{error}");
-    put(&good);
+    let sources = cluster.sources("n2").set("cluster.secret", "");
+    let error = witness::app("n2", &Arc::default()).start(&sources).await.map(drop).unwrap_err().to_string();
+    assert!(error.contains("cluster.secret") && error.contains("outpost secret generate"), "{error}");
     cluster.add("n2").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn secret_grants_no_access_to_a_cluster_with_its_own_ca() {
+    let authority = Authority::new();
+    let derived = |role| ClusterSecret::parse(SECRET).unwrap().issue(role, wall()).unwrap();
+    let n2 = derived(Role::Node("n2".to_owned()));
+    let alice = derived(Role::Operator("alice".to_owned()));
+    // Use the trust domain and cluster name of derived certificates, so that only the CA differs.
+    let identity = Identity { role: Role::Node("n1".to_owned()), ..n2.identity.clone() };
+    let files = authority.issue_files(&identity.to_string(), Kind::Good);
+    let sources = ConfigSources::on_free_ports()
+        .set("node.name", "n1")
+        .set("cluster.name", &identity.cluster)
+        .set("cluster.secret", SECRET)
+        .set("trust.certificate", files.certificate.to_str().unwrap())
+        .set("trust.key", files.key.to_str().unwrap())
+        .set("trust.ca", authority.write("ca.pem", authority.pem()).to_str().unwrap());
+    let n1 = witness::app("n1", &Arc::default()).start(&sources).await.unwrap();
+    for (at, derived) in [(n1.cluster_address(), n2), (n1.admin_address().unwrap(), alice)] {
+        // The cluster port has no admin API, but an error response also shows that the handshake succeeded.
+        let is_accepted = async |credentials: &Credentials| {
+            !described(at, connection(at, credentials)).await.is_err_and(|status| is_transport_error(&status))
+        };
+        let mut credentials = authority.credentials(&derived.identity.to_string());
+        assert!(is_accepted(&credentials).await, "{}", derived.identity);
+        // Keep trusting the node's CA, so that only the node can fail the handshake.
+        Arc::make_mut(&mut credentials.client).client_auth_cert_resolver =
+            Arc::clone(&derived.client.client_auth_cert_resolver);
+        assert!(!is_accepted(&credentials).await, "{}", derived.identity);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gossip_encrypted_with_unknown_key_is_ignored() {
     let authority = Arc::new(Authority::new());
     let (mut cluster, book) = secured(1, &authority).await;
-    let dir = cluster::trust_of(&cluster, "n2");
-    fs::create_dir_all(&dir).unwrap();
-    let (certificate, key) = authority.issue(&node("n2"), Kind::Good);
-    replace(&dir.join("n2.pem"), &certificate);
-    replace(&dir.join("n2.key"), &key);
-    replace(&dir.join("authorities.pem"), authority.pem());
-    // The certificate is valid, but the cluster does not have this gossip key.
-    replace(&dir.join("gossip.keys"), &gossip_keys(&[6]));
     let app = witness::app("n2", &book);
-    let sources = cluster.sources("n2");
+    // The certificate is valid, but the cluster does not have the gossip key of this secret.
+    let sources = cluster.sources("n2").set("cluster.secret", OTHER_SECRET);
     let untrusted = async {
         let _stays = app.start(&sources).await;
         std::future::pending::<()>().await;
@@ -299,19 +320,36 @@ fn all_ready(view: &Cluster, count: usize) -> Result<(), String> {
     }
 }
 
-fn sees_keys(view: &Cluster, wanted: &[u8], count: usize) -> Result<(), String> {
-    let wanted: Vec<String> = wanted.iter().map(|byte| gossip_key(*byte).id().to_string()).collect();
-    let found: Vec<_> = view.nodes.iter().map(|node| (node.name.clone(), node.gossip_keys.clone())).collect();
-    match found.iter().filter(|(_, keys)| *keys == wanted).count() == count {
-        true => Ok(()),
-        false => Err(format!("{found:?}, not {wanted:?}")),
+/// Rotates the secret, and with it the gossip key, by restarting each node while the others are under load.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn secret_rotates_without_failed_calls() {
+    let authority = Arc::new(Authority::new());
+    let book = Arc::new(Book::default());
+    let setup = cluster::secured_nodes(3, &authority).voters(3);
+    let mut cluster = setup.start_each(move |node| witness::app(node, &book)).await;
+    let names = cluster.node_names();
+    for secret in [format!("{SECRET},{OTHER_SECRET}"), format!("{OTHER_SECRET},{SECRET}"), OTHER_SECRET.to_owned()] {
+        cluster.set("cluster.secret", &secret);
+        for name in &names {
+            let others: Vec<String> = names.iter().filter(|other| *other != name).cloned().collect();
+            let load = Load::start(&cluster, &others);
+            load.more(50).await;
+            cluster.stop(name).await;
+            cluster.restart(name).await;
+            for observer in &names {
+                cluster.wait_until_at(observer, "all nodes to be seen", |view| all_ready(view, 3)).await;
+            }
+            load.more(50).await;
+            load.stop().await.assert_all_responded();
+        }
     }
 }
 
-/// Rotates gossip keys, certificates and the CA under load, checking that no call fails and all nodes stay visible.
+/// Rotates the certificates and the CA under load.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn keys_and_certificates_rotate_without_failed_calls() {
+async fn certificates_rotate_without_failed_calls() {
     let authority = Arc::new(Authority::new());
     let (cluster, book) = secured(3, &authority).await;
     let names = cluster.node_names();
@@ -322,14 +360,6 @@ async fn keys_and_certificates_rotate_without_failed_calls() {
             cluster.wait_until_at(name, what, look).await;
         }
     };
-
-    for keys in [&[7, 8][..], &[8, 7], &[8]] {
-        for name in &names {
-            replace(&cluster::trust_of(&cluster, name).join("gossip.keys"), &gossip_keys(keys));
-        }
-        everywhere("every node to have the new keys", &|view| sees_keys(view, keys, 3)).await;
-        everywhere("all nodes to be seen", &|view| all_ready(view, 3)).await;
-    }
 
     // Trust both CAs, switch each node to a certificate from the new CA, and then remove the old CA.
     let next = Authority::new();
@@ -374,59 +404,34 @@ async fn keys_and_certificates_rotate_without_failed_calls() {
     assert_eq!(book.executed_twice(), Vec::<String>::new());
 }
 
-/// A revoked node is disconnected from the cluster, while calls that do not involve it are unaffected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn revoked_node_is_disconnected_without_affecting_others() {
+async fn operator_is_disconnected_when_its_ca_is_removed() {
     let authority = Arc::new(Authority::new());
-    let lists = authority.write("crl.pem", &authority.revocations(&[]));
-    let book = Arc::new(Book::default());
-    let setup = cluster::secured_nodes(3, &authority).set("trust.crl", lists.to_str().unwrap());
-    let cluster = setup.start_each(move |node| witness::app(node, &book)).await;
-    let homes = [cluster.host_of("kinds").await, cluster.host_of("relay").await];
-    let gone = cluster.node_names().into_iter().find(|name| !homes.contains(name)).unwrap();
-    let rest: Vec<String> = cluster.node_names().into_iter().filter(|name| *name != gone).collect();
-    let through_gone = async || KindsClient::new(cluster.client(&gone)).unary(Ask::default()).await;
-    through_gone().await.unwrap();
-    let other = &rest[0];
-    let at = cluster.node(other).cluster_address();
-    let admin = cluster.node(other).admin_address().unwrap();
-    let [alice, bob] = ["alice", "bob"].map(|name| connection(admin, &authority.credentials(&operator(name))));
+    let (cluster, _) = secured(1, &authority).await;
+    let admin = cluster.node("n1").admin_address().unwrap();
+    let bundle = cluster::trust_of(&cluster, "n1").join("authorities.pem");
+    let removed = Authority::new();
+    let both = format!("{}{}", authority.pem(), removed.pem());
+    replace(&bundle, &both);
+    let (certificate, key) = removed.issue(&operator("alice"), Kind::Good);
+    let alice = Credentials::from_pem(certificate.as_bytes(), key.as_bytes(), both.as_bytes(), wall()).unwrap();
+    let alice = connection(admin, &alice);
+    let bob = connection(admin, &authority.credentials(&operator("bob")));
     for operator in [&alice, &bob] {
-        described(admin, operator.clone()).await.unwrap();
+        until("the operator to be accepted", async || {
+            described(admin, operator.clone()).await.map(drop).map_err(|status| status.to_string())
+        })
+        .await;
     }
-    let dir = cluster::trust_of(&cluster, &gone);
-    let [certificate, key] = ["pem", "key"].map(|end| fs::read(dir.join(format!("{gone}.{end}"))).unwrap());
-    let stolen = Credentials::from_pem(&certificate, &key, authority.pem().as_bytes(), wall()).unwrap();
-    assert_eq!(hello(connection(at, &stolen)).await.unwrap(), *other);
 
-    let load = Load::start(&cluster, &rest);
-    load.more(100).await;
-    authority.write("crl.pem", &authority.revocations(&[node(&gone), operator("alice")]));
-    until("the stolen certificate to be rejected", async || match hello(connection(at, &stolen)).await {
-        Err(refused) if is_transport_error(&refused) => Ok(()),
-        other => Err(format!("{other:?}")),
-    })
-    .await;
+    replace(&bundle, authority.pem());
     until("the operator to be rejected", async || match described(admin, alice.clone()).await {
         Err(refused) if is_transport_error(&refused) => Ok(()),
         other => Err(format!("{other:?}")),
     })
     .await;
     described(admin, bob).await.unwrap();
-    until("the node's connections to close", async || match through_gone().await {
-        Err(_) => Ok(()),
-        Ok(response) => Err(format!("{response:?}")),
-    })
-    .await;
-    load.more(200).await;
-    load.stop().await.assert_all_responded();
-
-    // The node can reconnect once it has a certificate that is not revoked.
-    let (certificate, key) = authority.issue(&node(&gone), Kind::Good);
-    replace(&dir.join(format!("{gone}.key")), &key);
-    replace(&dir.join(format!("{gone}.pem")), &certificate);
-    until("the node to reconnect", async || through_gone().await.map(drop).map_err(|status| status.to_string())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

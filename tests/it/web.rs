@@ -352,21 +352,20 @@ async fn sockets_have_a_limit_of_their_own_and_a_stop_closes_them_with_1012() {
 }
 
 #[tokio::test]
-async fn revoked_certificate_closes_tls_pages_and_sockets() {
+async fn removing_a_client_ca_closes_tls_pages_and_sockets() {
+    let removed = Authority::new();
     let authority = Authority::new();
     let server = authority.server_files();
     let files = [
         ("certificate", server.certificate),
         ("key", server.key),
-        ("client_ca", authority.write("clients.pem", authority.pem())),
-        ("client_crl", authority.write("crl.pem", &authority.revocations(&[]))),
+        ("client_ca", authority.write("clients.pem", removed.pem())),
     ];
     let set = |sources: ConfigSources, (key, path): &(_, PathBuf)| {
         sources.set(&format!("ingress.tls.{key}"), path.to_str().unwrap())
     };
     let node = app(site()).start(&files.iter().fold(ConfigSources::on_free_ports(), set)).await.unwrap();
-    let name = "spiffe://example.org/web".to_owned();
-    let (certificate, key) = authority.issue(&name, Kind::Good);
+    let (certificate, key) = removed.issue("spiffe://example.org/web", Kind::Good);
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes()).unwrap()).unwrap();
     let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
@@ -388,8 +387,8 @@ async fn revoked_certificate_closes_tls_pages_and_sockets() {
 
     let (mut socket, _) = client_async("wss://localhost/echo", connect().await).await.unwrap();
     echoes(&mut socket).await;
-    authority.write("crl.pem", &authority.revocations(&[name]));
-    until("the revocation", async || who().await.map_or(Ok(()), Err)).await;
+    authority.write("clients.pem", authority.pem());
+    until("the client to be rejected", async || who().await.map_or(Ok(()), Err)).await;
     // Open calls have a 30-second grace period.
     tokio::time::pause();
     let end = tokio::time::timeout(Duration::from_secs(120), socket.next()).await;

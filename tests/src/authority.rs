@@ -6,18 +6,19 @@ use std::{
     net::SocketAddr,
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use hyper_util::rt::TokioIo;
 use outpost_identity::{
-    keyring::{self, GossipKey},
+    Role,
     mutual::{self, Credentials},
+    secret::ClusterSecret,
 };
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SanType, SerialNumber,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    SanType,
 };
 use tempfile::TempDir;
 use tokio::net::TcpStream;
@@ -35,14 +36,17 @@ use crate::wall_clock_us;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// The cluster secret of test clusters.
+pub const SECRET: &str = "5f0c9a7e41d2b8366e1a90c4f7d35b28";
+/// A secret to rotate to, or that belongs to another cluster.
+pub const OTHER_SECRET: &str = "c81e4b07d9a3f6520b7e8d14a6c9f350";
+
 /// A certificate authority. Its files are deleted when it is dropped.
 #[derive(Debug)]
 pub struct Authority {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
     dir: TempDir,
-    /// URI and serial number of each issued certificate.
-    issued: Mutex<Vec<(String, SerialNumber)>>,
 }
 
 /// Paths to a certificate and its private key.
@@ -129,11 +133,11 @@ impl Authority {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, format!("authority {:x}", rand::random::<u64>()));
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         let key = KeyPair::generate().expect("key should be valid");
         let pem = params.self_signed(&key).expect("certificate should be valid").pem();
         let dir = tempfile::tempdir().expect("failed to create temp dir");
-        Self { pem, issuer: Issuer::new(params, key), dir, issued: Mutex::default() }
+        Self { pem, issuer: Issuer::new(params, key), dir }
     }
 
     /// Returns the CA certificate in PEM format.
@@ -170,9 +174,6 @@ impl Authority {
         if kind != Kind::OneSided {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
         }
-        let number = SerialNumber::from(rand::random::<u64>());
-        params.serial_number = Some(number.clone());
-        self.issued.lock().unwrap_or_else(PoisonError::into_inner).push((uri.to_owned(), number));
         let now = SystemTime::UNIX_EPOCH + wall();
         let (from, until) = match kind {
             Kind::Good | Kind::OneSided => (now - DAY, now + DAY),
@@ -200,31 +201,6 @@ impl Authority {
             certificate: self.write(&format!("{name}.pem"), &certificate),
             key: self.write(&format!("{name}.key"), &key),
         }
-    }
-
-    /// Returns a CRL that revokes every certificate issued so far for the given URIs.
-    ///
-    /// # Panics
-    /// Panics if the CRL cannot be signed.
-    #[must_use]
-    pub fn revocations(&self, uris: &[String]) -> String {
-        let now = SystemTime::UNIX_EPOCH + wall();
-        let issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
-        let revoked = issued.iter().filter(|(uri, _)| uris.contains(uri)).map(|(_, number)| RevokedCertParams {
-            serial_number: number.clone(),
-            revocation_time: now.into(),
-            reason_code: None,
-            invalidity_date: None,
-        });
-        let list = CertificateRevocationListParams {
-            this_update: now.into(),
-            next_update: (now + DAY).into(),
-            crl_number: SerialNumber::from(1),
-            issuing_distribution_point: None,
-            revoked_certs: revoked.collect(),
-            key_identifier_method: KeyIdMethod::Sha256,
-        };
-        list.signed_by(&self.issuer).and_then(|list| list.pem()).expect("failed to sign CRL")
     }
 
     /// Writes a file to the CA's temporary directory and returns its path.
@@ -267,16 +243,14 @@ pub fn replace(path: &Path, content: &str) {
     written.and_then(|()| fs::rename(&new, path)).expect("failed to write file");
 }
 
-/// Returns a gossip key consisting of a single repeated byte.
+/// Returns an operator's credentials for a cluster that derives its certificates from [`SECRET`].
+///
+/// # Panics
+/// Panics if no certificate can be derived.
 #[must_use]
-pub fn gossip_key(byte: u8) -> GossipKey {
-    GossipKey::new([byte; 32])
-}
-
-/// Returns the contents of a keyring file with one [`gossip_key`] for each byte.
-#[must_use]
-pub fn gossip_keys(bytes: &[u8]) -> String {
-    keyring::render(&bytes.iter().copied().map(gossip_key).collect::<Vec<_>>())
+pub fn secret_operator() -> Credentials {
+    let secret = ClusterSecret::parse(SECRET).expect("secret should be valid");
+    secret.issue(Role::Operator("tests".to_owned()), wall()).expect("name should be valid")
 }
 
 /// Returns a lazily connected channel that uses `credentials` for mutual TLS.

@@ -38,13 +38,13 @@ pub async fn behind_proxy(setup: Setup, node: &str) -> (Setup, Proxy) {
 pub fn secured_nodes(count: usize, authority: &Arc<Authority>) -> Setup {
     let issuer = Arc::clone(authority);
     let authority = Arc::clone(authority);
-    nodes(count).set("cluster.name", "test").with_trust(
+    nodes(count).set("cluster.name", "test").set("cluster.secret", authority::SECRET).with_trust(
         move |node, dir, sources| secure(&issuer, node, &trust_in(dir, node), sources),
         move |address| authority::connection(address, &authority.credentials(&authority::operator("tests"))),
     )
 }
 
-/// Returns the directory containing a node's `NODE.pem`, `NODE.key`, `authorities.pem` and `gossip.keys`.
+/// Returns the directory containing a node's `NODE.pem`, `NODE.key` and `authorities.pem`.
 #[must_use]
 pub fn trust_of(cluster: &TestCluster, node: &str) -> PathBuf {
     trust_in(cluster.dir(), node)
@@ -58,7 +58,6 @@ fn secure(authority: &Authority, node: &str, dir: &Path, sources: ConfigSources)
     let certificate = dir.join(format!("{node}.pem"));
     let key = dir.join(format!("{node}.key"));
     let authorities = dir.join("authorities.pem");
-    let gossip = dir.join("gossip.keys");
     // Leave an existing directory alone, since the test may have modified its files.
     if !dir.exists() {
         std::fs::create_dir_all(dir).expect("failed to create certificate directory");
@@ -66,9 +65,8 @@ fn secure(authority: &Authority, node: &str, dir: &Path, sources: ConfigSources)
         authority::replace(&certificate, &pem);
         authority::replace(&key, &secret);
         authority::replace(&authorities, authority.pem());
-        authority::replace(&gossip, &authority::gossip_keys(&[7]));
     }
-    let files = [("certificate", certificate), ("key", key), ("ca", authorities), ("gossip_keys", gossip)];
+    let files = [("certificate", certificate), ("key", key), ("ca", authorities)];
     files.iter().fold(sources, |sources, (key, path)| sources.set(&format!("trust.{key}"), &path.to_string_lossy()))
 }
 

@@ -58,7 +58,7 @@ pub(crate) struct DevArgs {
     /// Override a setting on every node. Can be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub(crate) settings: Vec<Setting>,
-    /// Run without certificates or keys. Anyone on this machine can then act as a node or an operator.
+    /// Run without a cluster secret. Anyone on this machine can then act as a node or an operator.
     #[arg(long)]
     pub(crate) insecure: bool,
     /// How long to wait for a node to stop before killing it.

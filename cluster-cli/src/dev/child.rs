@@ -23,16 +23,18 @@ use super::{
     fleet::{CLEAN_EXIT, Stop},
     lines::LineBuffer,
 };
+use crate::secret;
 
 /// How long to keep reading output after a node exits. A timeout is needed because a process spawned by the node may
 /// keep the pipe open.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Everything needed to spawn a node.
-#[derive(Debug)]
 pub(super) struct SpawnConfig {
     pub(super) path: PathBuf,
     pub(super) arguments: Vec<OsString>,
+    /// The cluster secret. It is passed in the environment, because other users can see the arguments.
+    pub(super) secret: Option<String>,
     /// Whether to force colored logs even though the node writes to a pipe.
     pub(super) colors: bool,
     /// Handle to the working directory's (empty) lock file. It is passed to the node as stdin, so that the directory
@@ -67,7 +69,10 @@ impl Child {
             command.env_remove(name);
         }
         // A local cluster has its own credentials, even if the shell is set up to operate a real one.
-        command.env_remove("OUTPOST_CLUSTER__SECRET");
+        match &program.secret {
+            Some(value) => command.env(secret::VARIABLE, value),
+            None => command.env_remove(secret::VARIABLE),
+        };
         if program.colors {
             command.env("CLICOLOR_FORCE", "1");
         }

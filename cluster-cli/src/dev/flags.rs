@@ -21,16 +21,7 @@ pub(super) struct NodeFlags<'a> {
     pub(super) dir: &'a str,
     /// Number of nodes to bootstrap a new cluster with. Has no effect on an existing cluster.
     pub(super) initial_nodes: usize,
-    /// Directory containing the certificates and keys, if the cluster uses TLS.
-    pub(super) trust: Option<&'a str>,
     pub(super) settings: &'a [Setting],
-}
-
-/// Returns the cluster name to put in certificates, honoring any `--set cluster.name=...` override.
-pub(super) fn cluster(settings: &[Setting]) -> String {
-    let set = settings.iter().rev().filter_map(|Setting(setting)| setting.split_once('='));
-    let name = set.filter(|(key, _)| key.trim() == "cluster.name").map(|(_, name)| name).next();
-    name.map_or_else(|| "dev".to_owned(), |name| name.trim().trim_matches('"').to_owned())
 }
 
 /// Returns the name of the node at the given index, such as `node-1` for index 0.
@@ -67,14 +58,6 @@ impl NodeFlags<'_> {
         // With two voters, both have to be up, which is less available than a single voter.
         let voters = if self.initial_nodes < INITIAL_VOTERS { 1 } else { INITIAL_VOTERS };
         set(format!("cluster.initial_voters={}", array((0..voters).map(name))));
-        if let Some(trust) = self.trust {
-            let name = name(self.node);
-            set(format!("cluster.name={}", quoted(&cluster(self.settings))));
-            set(format!("trust.certificate={}", quoted(&format!("{trust}/{name}.pem"))));
-            set(format!("trust.key={}", quoted(&format!("{trust}/{name}.key"))));
-            set(format!("trust.ca={}", quoted(&format!("{trust}/ca.pem"))));
-            set(format!("trust.gossip_keys={}", quoted(&format!("{trust}/gossip.keys"))));
-        }
         // The user's settings go last so that they override ours.
         for Setting(setting) in self.settings {
             set(setting.clone());
@@ -102,7 +85,7 @@ mod tests {
     fn arguments(node: usize, nodes: usize, initial_nodes: usize) -> Vec<String> {
         let ports: Vec<PortBlock> = blocks(7000).take(nodes).collect();
         let settings = [Setting("log.filter=debug".to_owned())];
-        NodeFlags { node, ports: &ports, dir: "/d/a b", initial_nodes, trust: None, settings: &settings }.arguments()
+        NodeFlags { node, ports: &ports, dir: "/d/a b", initial_nodes, settings: &settings }.arguments()
     }
 
     #[test]
@@ -136,21 +119,6 @@ mod tests {
                 "log.filter=debug",
             ]
         );
-    }
-
-    #[test]
-    fn cluster_name_matches_certificates() {
-        let ports = [blocks(7000).next().unwrap()];
-        let arguments = |settings: &[Setting]| {
-            let trust = Some("/t");
-            NodeFlags { node: 0, ports: &ports, dir: "/d", initial_nodes: 1, trust, settings }.arguments()
-        };
-        let plain = arguments(&[]);
-        for setting in ["cluster.name=\"dev\"", "trust.certificate=\"/t/node-1.pem\"", "trust.ca=\"/t/ca.pem\""] {
-            assert!(plain.contains(&setting.to_owned()), "{setting} in {plain:?}");
-        }
-        assert_eq!(cluster(&[Setting("cluster.name=shop".to_owned())]), "shop");
-        assert_eq!(cluster(&[Setting("cluster.name = \"shop\"".to_owned())]), "shop");
     }
 
     #[test]

@@ -3,10 +3,12 @@
 use std::{
     fs::{self, File, TryLockError},
     io,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
-use crate::error::dev::DevError;
+use outpost_identity::secret::ClusterSecret;
+
+use crate::{error::dev::DevError, files};
 
 /// Name prefix of the temporary directories that hold copies of the binary.
 pub(super) const BUILD: &str = ".outpost-build-";
@@ -19,6 +21,12 @@ pub(super) struct WorkDir {
     /// Names of the nodes that have data from a previous run.
     pub(super) known_nodes: Vec<String>,
     lock: File,
+}
+
+/// The secret of a local cluster, and the file from which other `outpost` commands read it.
+pub(super) struct SecretFile {
+    pub(super) path: PathBuf,
+    pub(super) value: String,
 }
 
 impl WorkDir {
@@ -41,6 +49,15 @@ impl WorkDir {
             forget_addresses(&dir.join(node)).map_err(failed)?;
         }
         Ok(Self { path, known_nodes, lock })
+    }
+
+    /// Generates the cluster secret for this run. The nodes' data doesn't depend on it.
+    pub(super) fn secret(&self) -> Result<SecretFile, DevError> {
+        let path = Path::new(&self.path).join("cluster.secret");
+        let value = ClusterSecret::render(rand::random());
+        files::replace(&path, value.as_bytes())
+            .map_err(|error| DevError::Dir { path: self.path.clone().into(), error })?;
+        Ok(SecretFile { path, value })
     }
 
     /// Duplicates the lock file handle. The lock is released once all handles are closed.

@@ -5,6 +5,7 @@ use std::{net::SocketAddr, path::Path, process::Stdio};
 use crate::tool::{CliOutput, TIMEOUT, outpost, output, send};
 use outpost::{ConfigSources, Node};
 use outpost_identity::token::Token;
+use outpost_tests::authority::{Authority, Kind, SECRET};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
     net::TcpListener,
@@ -460,31 +461,6 @@ async fn token_generate_prints_secret_and_hash_setting() {
     assert!(json.contains("\"other.token\"") && !json.contains("outpost_token_"), "{json}");
 }
 
-#[tokio::test]
-async fn certificates_are_revoked_by_name_or_by_file() {
-    let dir = tempfile::tempdir().unwrap();
-    let run = async |args: &[&str]| output(outpost(args).current_dir(dir.path()).spawn().unwrap()).await;
-    run(&["ca", "init"]).await.ok();
-    run(&["ca", "issue", "node-1", "node-2", "--cluster", "shop"]).await.ok();
-    let printed = run(&["ca", "revoke", "node-1"]).await.ok();
-    let name = "spiffe://outpost.local/outpost/shop/node/node-1";
-    assert!(printed.starts_with(&format!("trust/node-1.pem  {name}  revoked\n")), "{printed}");
-    assert!(printed.contains("trust/crl.pem  CRL number 1, 1 revoked, renew by 2"), "{printed}");
-    let json = run(&["ca", "revoke", "trust/node-1.pem", "trust/node-2.pem", "--days", "30", "-o", "json"]).await.ok();
-    let list: serde_json::Value = serde_json::from_str(&json).unwrap();
-    assert_eq!((&list["number"], &list["entries"], &list["list"]), (&2.into(), &2.into(), &"trust/crl.pem".into()));
-    let first = &list["revoked"][0];
-    let second = &list["revoked"][1];
-    assert_eq!(
-        (&first["name"], &first["was_revoked"], &second["was_revoked"]),
-        (&name.into(), &true.into(), &false.into())
-    );
-    let serial = first["serial"].as_str().unwrap();
-    assert!(!serial.is_empty() && serial.bytes().all(|byte| byte.is_ascii_hexdigit()), "{json}");
-    let unknown = run(&["ca", "revoke", "node-3"]).await.failed(2);
-    assert!(unknown.contains("certificate `node-3` not found in `trust`"), "{unknown}");
-}
-
 /// Starts a shop with an operator `ci` that authenticates with a token. Also returns the paths of a valid token file
 /// and a malformed one.
 pub(crate) async fn with_token(dir: &Path, scope: &str, settings: &[(&str, &str)]) -> (Shop, String, String) {
@@ -557,19 +533,23 @@ async fn token_authenticates_to_admin_api() {
 #[tokio::test]
 async fn token_is_sent_only_to_the_intended_cluster() {
     let dir = tempfile::tempdir().unwrap();
-    let file = |name: &str| dir.path().join("trust").join(name).to_str().unwrap().to_owned();
     let contexts = dir.path().join("contexts.toml");
     let run = async |args: &[&str]| {
         let mut command = outpost(args);
         output(command.current_dir(dir.path()).env("OUTPOST_CONTEXTS", &contexts).spawn().unwrap()).await
     };
-    run(&["ca", "init"]).await.ok();
-    run(&["ca", "issue", "node-1", "--cluster", "shop"]).await.ok();
-    let certificate = file("node-1.pem");
-    let key = file("node-1.key");
-    let authorities = file("ca.pem");
-    let trust = [("trust.certificate", &certificate), ("trust.key", &key), ("trust.ca", &authorities)];
-    let (shop, token, _) = with_token(dir.path(), "operate", &trust.map(|(key, value)| (key, value.as_str()))).await;
+    let authority = Authority::new();
+    let files = authority.issue_files("spiffe://example.org/outpost/shop/node/node-1", Kind::Good);
+    let data_dir = dir.path().join("data");
+    let authorities = authority.write("ca.pem", authority.pem()).to_str().unwrap().to_owned();
+    let settings = [
+        ("node.data_dir", data_dir.to_str().unwrap()),
+        ("cluster.secret", SECRET),
+        ("trust.certificate", files.certificate.to_str().unwrap()),
+        ("trust.key", files.key.to_str().unwrap()),
+        ("trust.ca", authorities.as_str()),
+    ];
+    let (shop, token, _) = with_token(dir.path(), "operate", &settings).await;
     let admin = shop.admin();
 
     for (name, cluster) in [("shop", "shop"), ("bank", "bank")] {

@@ -10,10 +10,11 @@ use tokio::{
     process::{Child, ChildStdin, ChildStdout, Command},
 };
 
-/// An application that prints its arguments and PID, and exits cleanly on SIGTERM.
+/// An application that prints its arguments, secret and PID, and exits cleanly on SIGTERM.
 const APPLICATION: &str = "#!/bin/sh
 trap 'echo bye; exit 0' TERM
 echo \"args $*\"
+echo \"secret $OUTPOST_CLUSTER__SECRET\"
 echo \"pid $$\"
 while :; do sleep 0.05; done
 ";
@@ -110,16 +111,18 @@ async fn dev_starts_a_cluster_and_stops_it_gracefully() {
     for part in [
         "node-2 | args --listen 127.0.0.1:",
         "--set node.name=node-3 ",
-        "--set cluster.initial_voters=[\"node-1\",\"node-2\",\"node-3\"] --set cluster.name=\"dev\" --set \
-         trust.certificate=",
-        "data/trust/node-2.pem\" ",
-        "data/trust/gossip.keys\" --set log.filter=debug --config x.toml\n",
+        "--set cluster.initial_voters=[\"node-1\",\"node-2\",\"node-3\"] --set log.filter=debug --config x.toml\n",
         "data/node-1\"",
     ] {
         assert!(seen.contains(part), "{part} in\n{seen}");
     }
+    let path = dev.dir.path().join("data/cluster.secret");
+    assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    let secret = fs::read_to_string(path).unwrap();
+    assert!(seen.contains(&format!("node-2 | secret {secret}\n")), "{seen}");
+    assert_eq!(seen.matches(&secret).count(), 3, "the secret should not be in the arguments");
     let contexts = dev.contexts();
-    assert!(contexts.contains("[contexts.dev-") && contexts.contains("data/trust/dev.pem"), "{contexts}");
+    assert!(contexts.contains("[contexts.dev-") && contexts.contains("data/cluster.secret"), "{contexts}");
     send("-TERM", &dev.child).await;
     dev.line("| bye").await;
     let dir = Arc::clone(&dev.dir);

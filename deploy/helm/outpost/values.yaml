@@ -92,11 +92,6 @@ trust:
     duration: 24h
     # Additional CSI volume attributes. These take precedence over the attributes that the chart sets.
     attributes: {}
-  # Optional Secret that contains PEM-encoded certificate revocation lists. Requires `trust.mode` to be csi.
-  # Changes are picked up without a restart.
-  crl:
-    secretName: ""
-    key: crl.pem
 
 # Operator permissions (the `admin.operators` setting). If empty, any valid operator certificate grants full access.
 # Changes are picked up without a restart.
@@ -121,11 +116,6 @@ ingress:
       key: ca.crt
       # Whether to reject connections from clients that do not present a certificate.
       required: false
-    # Optional Secret that contains PEM-encoded revocation lists for client certificates. Changes are picked up without
-    # a restart.
-    clientCRL:
-      secretName: ""
-      key: crl.pem
 
 # Authentication and authorization for calls from clients and from other modules.
 auth:

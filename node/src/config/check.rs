@@ -5,9 +5,7 @@ use std::{collections::BTreeSet, net::SocketAddr};
 use outpost_identity::secret::ClusterSecret;
 use tracing_subscriber::filter::LevelFilter;
 
-use super::{
-    AuthSettings, ClientCertificates, ClusterSettings, IngressSettings, PlaintextGossip, Seed, Settings, TrustSettings,
-};
+use super::{AuthSettings, ClientCertificates, ClusterSettings, IngressSettings, Seed, Settings, TrustSettings};
 
 /// Validation errors, as `(key, message)` pairs.
 #[derive(Default)]
@@ -100,20 +98,11 @@ impl Settings {
     fn check_listeners(&self, errors: &mut ValidationErrors) {
         let Self { cluster, ingress, admin, metrics, .. } = self;
         let open = !cluster.listen.is_loopback();
-        if open && !cluster.allow_plaintext && self.has_mutual_tls() && !self.requires_encrypted_gossip() {
-            errors.add(
-                "cluster.listen",
-                "unencrypted gossip on a non-loopback address can be read and forged by anyone on the network; set \
-                 `trust.gossip_keys` and leave `trust.plaintext_gossip` at `reject`, or accept the risk with \
-                 `cluster.allow_plaintext = true`",
-            );
-        }
         if open && !cluster.allow_plaintext && !self.has_mutual_tls() {
             errors.add(
                 "cluster.listen",
                 "a non-loopback address without TLS lets anyone on the network read and modify calls and placement; \
-                 set `cluster.secret`, or `trust.certificate`, `trust.key` and `trust.ca`, or accept the risk with \
-                 `cluster.allow_plaintext = true`",
+                 set `cluster.secret`, or accept the risk with `cluster.allow_plaintext = true`",
             );
         }
         if let Some(advertise) = &cluster.advertise {
@@ -144,7 +133,7 @@ impl Settings {
             errors.add(
                 "admin.listen",
                 "must be a loopback address, such as \"127.0.0.1:7001\", because the admin API is unauthenticated \
-                 unless `trust.certificate` or `cluster.secret` is set",
+                 unless `cluster.secret` is set",
             );
         }
         let open = metrics.listen.is_some_and(|listen| !listen.is_loopback());
@@ -163,8 +152,12 @@ impl Settings {
         {
             errors.add("cluster.secret", &error.to_string());
         }
-        if self.trust.plaintext_gossip != PlaintextGossip::Reject && !self.has_gossip_keys() {
-            errors.add("trust.plaintext_gossip", "requires `trust.gossip_keys` or `cluster.secret` to be set");
+        if self.trust.certificate.is_some() && !self.cluster.has_secret() {
+            errors.add(
+                "cluster.secret",
+                "must be set along with `trust.certificate`, because gossip is encrypted with a key that is derived from \
+                 it; run `outpost secret generate` and give every node the same value",
+            );
         }
         if self.is_diskless() && !self.cluster.initial_voters.is_empty() {
             errors.add(
@@ -243,9 +236,6 @@ fn check_trust(trust: &TrustSettings, errors: &mut ValidationErrors) {
             errors.add(key, "missing value; `trust.certificate`, `trust.key` and `trust.ca` must be set together");
         }
     }
-    if trust.crl.is_some() && trust.ca.is_none() {
-        errors.add("trust.crl", "requires `trust.ca` to be set");
-    }
 }
 
 fn check_auth(auth: &AuthSettings, errors: &mut ValidationErrors) {
@@ -274,12 +264,6 @@ fn check_ingress(ingress: &IngressSettings, errors: &mut ValidationErrors) {
         && tls.client_ca.is_none()
     {
         errors.add("ingress.tls.client_ca", "must be set when `ingress.tls.client_certificates` is `required`");
-    }
-    if let Some(tls) = &ingress.tls
-        && tls.client_crl.is_some()
-        && tls.client_ca.is_none()
-    {
-        errors.add("ingress.tls.client_crl", "requires `ingress.tls.client_ca` to be set");
     }
     if ingress.max_connections == 0 {
         errors.add("ingress.max_connections", "must be at least 1, otherwise clients cannot connect");

@@ -417,12 +417,7 @@ mod tests {
             labels: BTreeMap::from([("zone".to_owned(), "a \"quoted\" ä".to_owned())]),
             hosting: BTreeMap::from([(ModuleName::parse("cart").unwrap(), hosted)]),
             load: NodeLoad { calls_in_flight: 5, connections: 6 },
-            trust: TrustSummary {
-                expires: Timestamp(5),
-                renew: Timestamp(4),
-                problem: None,
-                keys: vec!["00ff00ff".to_owned()],
-            },
+            trust: TrustSummary { expires: Timestamp(5), renew: Timestamp(4), problem: None },
             ..Member::new(9, address())
         }
     }

@@ -36,7 +36,6 @@ use tokio::{
 };
 
 use crate::{
-    config::PlaintextGossip,
     machine::{clock, net::UdpSocket},
     security::{
         GossipKeys,
@@ -60,8 +59,6 @@ const QUEUE: usize = 256;
 const LOOPBACK_TIMEOUT: Duration = Duration::from_millis(50);
 /// Minimum interval between warnings about dropped datagrams.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
-/// Magic number at the start of a plaintext chitchat message.
-const PLAINTEXT_MAGIC: [u8; 2] = 45_139u16.to_le_bytes();
 
 /// A chitchat transport that encrypts all datagrams.
 pub(crate) struct EncryptedTransport {
@@ -153,18 +150,14 @@ impl Socket for EncryptedSocket {
         };
         let size = size?;
         let message = &self.buffer[..size];
-        let datagrams = if self.gossip_keys.plain == PlaintextGossip::Send {
-            vec![message.to_vec()]
-        } else {
-            let ring = self.gossip_keys.ring();
-            match self.encryptor.seal(&ring, message, to, clock::wall().0 / 1000, rand::random) {
+        let datagrams =
+            match self.encryptor.seal(&self.gossip_keys.ciphers, message, to, clock::wall().0 / 1000, rand::random) {
                 Ok(datagrams) => datagrams,
                 Err(error) => {
                     tracing::warn!(%error, "failed to encrypt gossip message");
                     return Ok(nothing);
                 }
-            }
-        };
+            };
         let mut num_bytes_sent = 0;
         for datagram in datagrams {
             match self.network.send_to(&datagram, to).await {
@@ -224,7 +217,7 @@ impl ReceiveTask {
                 }
             };
             self.gossip_keys.datagrams.received.fetch_add(1, Ordering::Relaxed);
-            let opened = match self.open(&datagram[..size], from) {
+            let opened = match self.open(&datagram[..size]) {
                 Ok(Some(opened)) => opened,
                 Ok(None) => continue,
                 Err(dropped) => {
@@ -272,11 +265,8 @@ impl ReceiveTask {
         }
     }
 
-    fn open(&mut self, datagram: &[u8], from: SocketAddr) -> Result<Option<PlainMessage>, DropReason> {
-        if self.gossip_keys.plain != PlaintextGossip::Reject && datagram.starts_with(&PLAINTEXT_MAGIC) {
-            return Ok(Some(PlainMessage { from, message: datagram.to_vec() }));
-        }
-        self.decryptor.open(&self.gossip_keys.ring(), datagram, clock::wall().0 / 1000)
+    fn open(&mut self, datagram: &[u8]) -> Result<Option<PlainMessage>, DropReason> {
+        self.decryptor.open(&self.gossip_keys.ciphers, datagram, clock::wall().0 / 1000)
     }
 
     async fn parse(&mut self, message: &[u8]) -> Option<RecvOutcome> {

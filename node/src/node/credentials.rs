@@ -39,21 +39,20 @@ impl NodeCredentials {
         // Encryption would make the simulation nondeterministic.
         let secret = if cfg!(outpost_simulation) { None } else { settings.cluster.secret() };
         let for_nodes = NodeTls { switch, ..NodeTls::load(settings, cluster, secret.clone())? };
-        let for_gossip = GossipKeys::load(&settings.trust, secret)?;
+        let for_gossip = secret.map(|secret| GossipKeys::new(&secret.gossip_keys()));
         let operators = OperatorAdmission::load(&settings.admin, &for_nodes)?;
         let has_certificates = ingress.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
         let callers = CallPolicy::load(&settings.auth, services, has_certificates)?;
 
         let mut watched_files: Vec<_> = for_nodes.watched_files().into_iter().collect();
         watched_files.extend(for_clients.as_ref().and_then(Acceptor::watched_files));
-        watched_files.extend(for_gossip.as_ref().map(GossipKeys::watched_files));
         watched_files.extend(operators.watched_files());
         watched_files.extend(callers.watched_files());
         Ok(Self { for_clients, for_nodes, for_gossip, operators, callers, watched_files })
     }
 
-    /// Returns a summary of this node's certificates and keys, to be published over gossip.
+    /// Returns a summary of this node's certificate, to be published over gossip.
     pub(super) fn summary(&self) -> TrustSummary {
-        TrustSummary::of(&self.for_nodes, self.for_gossip.as_ref(), &self.watched_files)
+        TrustSummary::of(&self.for_nodes, &self.watched_files)
     }
 }

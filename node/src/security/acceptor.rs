@@ -45,7 +45,7 @@ impl Acceptor {
     /// which is either optional or required depending on the settings.
     ///
     /// # Errors
-    /// Returns an error if a certificate, key or CRL file is unreadable or invalid.
+    /// Returns an error if a certificate, key or CA file is unreadable or invalid.
     pub(crate) fn for_clients(settings: &TlsSettings) -> Result<Self, TrustError> {
         let mut files = vec![
             ConfiguredFile::new("ingress.tls.certificate", &settings.certificate),
@@ -54,13 +54,9 @@ impl Acceptor {
         warn_if_world_readable(&files[1]);
         if let Some(ca) = &settings.client_ca {
             files.push(ConfiguredFile::new("ingress.tls.client_ca", ca));
-            let crl = settings.client_crl.as_ref();
-            files.extend(crl.map(|path| ConfiguredFile::new("ingress.tls.client_crl", path)));
         }
         let required = settings.client_certificates == ClientCertificates::Required;
         let config = FileValue::load(files, move |files, contents| tls::for_clients(files, contents, required))?;
-        // Index 3 is the CRL file, if there is one.
-        let config = config.due(3, |config| config.clients.as_ref()?.crl_next_update);
         Ok(Self(AcceptorKind::Clients(Arc::new(config))))
     }
 

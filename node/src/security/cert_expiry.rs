@@ -43,7 +43,7 @@ pub(crate) struct ConnectionLifetime {
     peer_trust: Option<PeerTrust>,
 }
 
-/// A reloadable source of trusted CAs and CRLs.
+/// A reloadable source of trusted CAs.
 trait TrustSource: fmt::Debug + Send + Sync {
     /// Returns `true` if the certificate chain is trusted at time `now` (relative to the Unix epoch).
     fn accepts_chain(&self, presented: &[CertificateDer<'_>], now: Duration) -> bool;
@@ -72,7 +72,7 @@ enum PeerRole {
     Operator,
 }
 
-/// A peer's certificate chain, retained so that it can be verified again when the CAs or CRLs change.
+/// A peer's certificate chain, retained so that it can be verified again when the CAs change.
 #[derive(Debug, Clone)]
 struct PeerTrust {
     files: Arc<dyn TrustSource>,
@@ -178,7 +178,7 @@ impl ConnectionLifetime {
         }
     }
 
-    /// Reschedules the events after this node's certificate, CAs or CRLs have been reloaded.
+    /// Reschedules the events after this node's certificate or CAs have been reloaded.
     fn on_reload(&mut self) {
         let Some(peer_trust) = &self.peer_trust else { return };
         let deadline = Instant::now() + MIN_RENEW_DELAY + (MAX_RENEW_DELAY - MIN_RENEW_DELAY).mul_f64(rand::random());

@@ -25,7 +25,7 @@ use tokio::{
 };
 
 use super::TrustError;
-use crate::machine::{clock, disk};
+use crate::machine::disk;
 
 /// Interval at which files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -80,14 +80,9 @@ pub(crate) struct FileValue<T> {
     /// Version of the current value, incremented on each successful reload.
     version: AtomicU64,
     changes: watch::Sender<()>,
-    due: Option<Renewal<T>>,
     /// Returns `true` if the value has to be rebuilt even though its files have not changed.
     is_stale: fn(&T) -> bool,
 }
-
-/// The index of a file that needs periodic renewal, paired with a function that returns when renewal is due (as a
-/// duration since the Unix epoch).
-type Renewal<T> = (usize, fn(&T) -> Option<Duration>);
 
 /// Only prints the paths, because the contents may be secret.
 impl<T> fmt::Debug for FileValue<T> {
@@ -105,8 +100,6 @@ struct ReloadState {
     seen: Option<Vec<blake3::Hash>>,
     /// Error from the last reload, if it failed.
     fault: Option<String>,
-    /// Whether we have already warned that the value is overdue for renewal.
-    overdue: bool,
 }
 
 impl<T> FileValue<T> {
@@ -117,12 +110,11 @@ impl<T> FileValue<T> {
         let contents = files.iter().map(ConfiguredFile::read).collect::<Result<Vec<_>, _>>()?;
         Ok(Self {
             current: ArcSwap::from_pointee(build(&files, &contents)?),
-            read: Mutex::new(ReloadState { digests: digests(&contents), seen: None, fault: None, overdue: false }),
+            read: Mutex::new(ReloadState { digests: digests(&contents), seen: None, fault: None }),
             files,
             build: Box::new(build),
             version: AtomicU64::new(1),
             changes: watch::Sender::new(()),
-            due: None,
             is_stale: |_| false,
         })
     }
@@ -133,12 +125,6 @@ impl<T> FileValue<T> {
         is_stale: fn(&T) -> bool,
     ) -> Result<Self, TrustError> {
         Ok(Self { is_stale, ..Self::load(Vec::new(), move |_, _| build())? })
-    }
-
-    /// Registers a renewal deadline for the file at index `file`. Once it has passed, a warning is logged but the value
-    /// stays in use.
-    pub(crate) fn due(self, file: usize, due: fn(&T) -> Option<Duration>) -> Self {
-        Self { due: Some((file, due)), ..self }
     }
 
     /// Returns a short-lived guard for the current value. Unlike [`current`](Self::current), this avoids updating the
@@ -221,39 +207,15 @@ pub(crate) trait Reloadable: fmt::Debug + Send + Sync {
 
     /// Returns the error from the last reload, if it failed.
     fn fault(&self) -> Option<String>;
-
-    /// Returns a warning if the current value is overdue for renewal.
-    fn overdue(&self) -> Option<String> {
-        None
-    }
 }
 
 impl<T: Send + Sync> Reloadable for FileValue<T> {
     fn reload(&self) {
         self.poll_files();
-        let overdue = self.overdue();
-        let warned = &mut self.read.lock().overdue;
-        if let Some(overdue) = &overdue
-            && !*warned
-        {
-            tracing::warn!("{overdue}");
-        }
-        *warned = overdue.is_some();
     }
 
     fn fault(&self) -> Option<String> {
         self.read.lock().fault.clone()
-    }
-
-    fn overdue(&self) -> Option<String> {
-        let (file, due) = self.due?;
-        let file = self.files.get(file)?;
-        let due = due(&self.now())?;
-        if due > Duration::from_millis(clock::wall().0) {
-            return None;
-        }
-        let path = file.path.display();
-        Some(format!("{path} (`{}`) is out of date but still in use; replace it with a newer version", file.key))
     }
 }
 
@@ -359,20 +321,6 @@ mod tests {
         fs::write(&path, "\u{feff}2").unwrap();
         reload(&watched);
         assert_eq!(*watched.current(), 2);
-    }
-
-    #[test]
-    fn overdue_file_is_reported_and_stays_in_use() {
-        let (_dir, path, watched) = one();
-        assert_eq!(watched.overdue(), None);
-        let watched = watched.due(0, |number| Some(Duration::from_secs(u64::from(*number))));
-        reload(&watched);
-        let warned = watched.overdue().unwrap();
-        assert!(warned.contains("`a.b`") && warned.contains("still in use"), "{warned}");
-        assert_eq!((*watched.current(), watched.fault()), (1, None));
-        fs::write(&path, "4000000000").unwrap();
-        reload(&watched);
-        assert_eq!(watched.overdue(), None);
     }
 
     #[test]

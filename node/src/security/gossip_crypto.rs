@@ -15,7 +15,7 @@
 //! Each node picks a random boot ID at startup. Receivers keep a sliding anti-replay window per boot ID (as in RFC
 //! 4303, section 3.4.3), and only accept a new boot ID if the datagram has a recent timestamp.
 //!
-//! **Invariant:** [`GossipDecryptor::open`] only returns messages that were encrypted with a key in the keyring and
+//! **Invariant:** [`GossipDecryptor::open`] only returns messages that were encrypted with one of the node's keys and
 //! addressed to this node in this cluster. Each message is returned at most once per process lifetime.
 
 use std::{
@@ -31,7 +31,7 @@ use chacha20poly1305::{
     KeyInit as _, XChaCha20Poly1305, XNonce,
     aead::{Aead as _, Payload},
 };
-use outpost_identity::keyring::{GossipKey, KeyId};
+use outpost_identity::gossip::{GossipKey, KeyId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -66,10 +66,10 @@ const SLOT_SIZE: usize = size_of::<Option<Vec<u8>>>();
 /// Maximum number of partially received messages per boot ID.
 const MAX_PARTIAL: usize = 64;
 
-/// Ciphers for the keys in a keyring. The first is used for encryption, and any of them can be used for decryption.
-pub(crate) struct Keyring(Vec<(KeyId, XChaCha20Poly1305)>);
+/// Ciphers for the gossip keys. The first is used for encryption, and any of them can be used for decryption.
+pub(crate) struct Ciphers(Vec<(KeyId, XChaCha20Poly1305)>);
 
-impl Keyring {
+impl Ciphers {
     pub(crate) fn new(keys: &[GossipKey]) -> Self {
         Self(keys.iter().map(|key| (key.id(), XChaCha20Poly1305::new(key.bytes().into()))).collect())
     }
@@ -79,7 +79,7 @@ impl Keyring {
     }
 }
 
-impl fmt::Debug for Keyring {
+impl fmt::Debug for Ciphers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.ids()).finish()
     }
@@ -168,7 +168,7 @@ impl GossipEncryptor {
     /// Returns an error if the message is too large.
     pub(crate) fn seal(
         &mut self,
-        ring: &Keyring,
+        ciphers: &Ciphers,
         message: &[u8],
         to: SocketAddr,
         seconds: u64,
@@ -178,7 +178,7 @@ impl GossipEncryptor {
         // An empty message still takes one datagram.
         let fragments = u8::try_from(message.len().div_ceil(MAX_FRAGMENT_SIZE).max(1)).ok();
         let fragments = fragments.filter(|fragments| usize::from(*fragments) <= MAX_FRAGMENTS).ok_or(too_long)?;
-        let (id, cipher) = &ring.0[0];
+        let (id, cipher) = &ciphers.0[0];
         self.message += 1;
         let mut datagrams = Vec::with_capacity(fragments.into());
         for fragment in 0..fragments {
@@ -217,7 +217,7 @@ fn associated(id: KeyId, cluster: &str) -> Vec<u8> {
 pub(crate) enum DropReason {
     /// The datagram is plaintext gossip or unrelated traffic.
     Unencrypted,
-    /// The datagram was encrypted with a key that is not in the keyring.
+    /// The datagram was encrypted with a key that this node does not have.
     UnknownKey,
     /// Authentication failed because the datagram was tampered with or belongs to a different cluster.
     AuthFailed,
@@ -406,7 +406,7 @@ impl GossipDecryptor {
     /// Returns a [`DropReason`] if the datagram must be dropped.
     pub(crate) fn open(
         &mut self,
-        ring: &Keyring,
+        ciphers: &Ciphers,
         datagram: &[u8],
         now: u64,
     ) -> Result<Option<PlainMessage>, DropReason> {
@@ -417,7 +417,7 @@ impl GossipDecryptor {
         let (id, rest) = rest.split_first_chunk::<4>().ok_or(DropReason::Unencrypted)?;
         let (nonce, encrypted) = rest.split_first_chunk::<NONCE_LEN>().ok_or(DropReason::Unencrypted)?;
         let id = KeyId(*id);
-        let (_, cipher) = ring.0.iter().find(|(known, _)| *known == id).ok_or(DropReason::UnknownKey)?;
+        let (_, cipher) = ciphers.0.iter().find(|(known, _)| *known == id).ok_or(DropReason::UnknownKey)?;
         let payload = Payload { msg: encrypted, aad: &associated(id, &self.cluster) };
         let decrypted = cipher.decrypt(&XNonce::from(*nonce), payload).map_err(|_| DropReason::AuthFailed)?;
         let (head, fragment) = DatagramHeader::read(&decrypted).ok_or(DropReason::AuthFailed)?;

@@ -57,19 +57,16 @@ impl NodeTls {
                 None => Ok(Self::default()),
             };
         };
-        let mut files = vec![
+        let files = vec![
             ConfiguredFile::new("trust.certificate", certificate),
             ConfiguredFile::new("trust.key", key),
             ConfiguredFile::new("trust.ca", ca),
         ];
-        files.extend(trust.crl.as_ref().map(|path| ConfiguredFile::new("trust.crl", path)));
         warn_if_world_readable(&files[1]);
         let cluster = cluster.to_owned();
         let node = settings.node.name.clone();
         let credentials =
             FileValue::load(files, move |files, contents| tls::for_node(files, contents, &cluster, node.as_str()))?;
-        // Index 3 is the CRL file, if there is one.
-        let credentials = credentials.due(3, Credentials::crl_next_update);
         Ok(Self { credentials: Some(Arc::new(credentials)), switch: None })
     }
 
@@ -132,7 +129,7 @@ impl NodeTls {
         Ok((Either::Right(ExpiringStream::new(stream, lifetime.clone())), lifetime))
     }
 
-    /// Returns a counter that increases whenever this node's certificate, CAs or CRLs are reloaded.
+    /// Returns a counter that increases whenever this node's certificate or CAs are reloaded.
     pub(crate) fn changes(&self) -> u64 {
         self.credentials.as_ref().map_or(0, |credentials| credentials.version())
     }

@@ -65,7 +65,7 @@ fn parse(file: &ConfiguredFile, content: &[u8], certificates: bool) -> Result<Op
     let operators = Operators::parse(&String::from_utf8_lossy(content)).map_err(|error| file.invalid(error))?;
     if !certificates && !operators.has_tokens() {
         return Err(file.invalid(
-            "no operator can authenticate because `trust.certificate` is not set and no tokens are defined; run \
+            "no operator can authenticate because `cluster.secret` is not set and no tokens are defined; run \
              `outpost token generate` and add the hash as `token_sha256`",
         ));
     }

@@ -5,11 +5,7 @@ use std::{
     time::Duration,
 };
 
-use outpost_identity::{
-    Identity,
-    keyring::{self, GossipKey},
-    mutual,
-};
+use outpost_identity::{Identity, gossip::GossipKey, mutual};
 use outpost_proto::id::{NodeId, Timestamp};
 use rcgen::{CertificateParams, DnType, KeyPair, SanType};
 use tokio::{
@@ -17,11 +13,8 @@ use tokio::{
     time::Instant,
 };
 
-use super::{
-    test_ca::{self, TestCa},
-    *,
-};
-use crate::{config::TrustSettings, machine::TcpListener};
+use super::{test_ca::TestCa, *};
+use crate::machine::TcpListener;
 
 /// Performs a handshake between two nodes and returns the client-side and server-side results.
 async fn handshake(
@@ -70,71 +63,6 @@ async fn nodes_with_different_cas_reject_each_other() {
     assert!(accepted.is_err());
 }
 
-const A_DAY: Duration = Duration::from_secs(86_400);
-
-#[tokio::test]
-async fn revoked_node_is_rejected_in_both_directions() {
-    let ca = TestCa::new();
-    ca.revoke(&[], A_DAY);
-    let [one, two, three] = ["node-1", "node-2", "node-3"].map(|node| ca.trust(node));
-    handshake(&one, &two, Some("node-2")).await.0.unwrap();
-    ca.revoke(&["node-2"], A_DAY);
-    for trust in [&one, &three] {
-        test_ca::reload(trust);
-    }
-    let refused = handshake(&one, &two, Some("node-2")).await.0.unwrap_err().to_string();
-    assert!(refused.contains("certificate has been revoked"), "{refused}");
-    let refused = handshake(&two, &one, Some("node-1")).await.1.unwrap_err().to_string();
-    assert!(refused.contains("certificate has been revoked"), "{refused}");
-    let (connected, accepted) = handshake(&one, &three, Some("node-3")).await;
-    assert!(connected.is_ok() && accepted.is_ok(), "{connected:?} {accepted:?}");
-    // The revoked node refuses to load the new CRL, because that would invalidate its own certificate.
-    let watched_files = two.watched_files().unwrap();
-    for _poll in 0..2 {
-        watched_files.reload();
-    }
-    let fault = watched_files.fault().unwrap();
-    assert!(fault.contains("`trust.certificate`") && fault.contains("revoked"), "{fault}");
-}
-
-#[test]
-fn invalid_crls_are_reported_and_ignored() {
-    let ca = TestCa::new();
-    ca.revoke(&["node-2"], A_DAY);
-    let trust = ca.trust("node-1");
-    let watched_files = trust.watched_files().unwrap();
-    let other_ca = TestCa::new();
-    other_ca.revoke(&[], A_DAY);
-    for (lists, part) in [
-        (String::new(), "no CRL found"),
-        ("garbage".to_owned(), "no CRL found"),
-        (other_ca.read("crl.pem"), "issuer is not a trusted CA"),
-    ] {
-        let path = ca.write("crl.pem", &lists).unwrap();
-        let before = trust.changes();
-        for _poll in 0..2 {
-            watched_files.reload();
-        }
-        let fault = watched_files.fault().unwrap();
-        let file = format!("{} (`trust.crl`)", path.display());
-        assert!(fault.starts_with(&file) && fault.contains(part), "{fault}");
-        assert_eq!(trust.changes(), before, "the previous CRL should stay in use");
-    }
-}
-
-#[test]
-fn stale_crl_is_reported_and_stays_in_use() {
-    let ca = TestCa::new();
-    ca.revoke(&["node-2"], Duration::ZERO);
-    let trust = ca.trust("node-1");
-    let watched = [trust.watched_files().unwrap()];
-    let problem = TrustSummary::of(&trust, None, &watched).problem.unwrap();
-    assert!(problem.contains("`trust.crl`") && problem.contains("still in use"), "{problem}");
-    ca.revoke(&["node-2"], A_DAY);
-    test_ca::reload(&trust);
-    assert_eq!(TrustSummary::of(&trust, None, &watched).problem, None);
-}
-
 /// The connection is closed even if the peer keeps it open.
 #[tokio::test(start_paused = true)]
 async fn connection_closes_when_certificate_expires() {
@@ -178,11 +106,10 @@ fn expiring_certificate_is_reported_in_advance() {
 #[test]
 fn debug_output_hides_all_keys() {
     let ca = TestCa::new();
-    let keys = keyring::render(&[GossipKey::new([9; 32])]);
-    let path = ca.write("gossip.keys", &keys).unwrap();
-    let settings = TrustSettings { gossip_keys: Some(path), ..TrustSettings::default() };
-    let shown = format!("{:?} {:?}", GossipKeys::load(&settings, None).unwrap(), ca.trust("node-1"));
-    assert!(!shown.contains(&GossipKey::new([9; 32]).secret()[..8]), "{shown}");
+    let key = GossipKey::new([9; 32]);
+    let shown = format!("{:?} {:?}", GossipKeys::new(std::slice::from_ref(&key)), ca.trust("node-1"));
+    assert!(shown.contains(&key.id().to_string()), "{shown}");
+    assert!(!shown.contains("09090909") && !shown.contains("9, 9, 9"), "{shown}");
     assert!(!shown.contains("PRIVATE"), "{shown}");
     assert!(files::is_world_readable(Path::new("/etc/passwd")));
 }

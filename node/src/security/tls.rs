@@ -24,9 +24,8 @@ pub(crate) struct ClientListenerTls {
 
 /// Builds the TLS configuration for the client-facing listener.
 ///
-/// `files` contains the certificate chain and the private key, optionally followed by a client CA bundle and a CRL
-/// file. If a CA bundle is given, clients are asked for a certificate, and `required` controls whether they must
-/// present one.
+/// `files` contains the certificate chain and the private key, optionally followed by a client CA bundle. If a CA
+/// bundle is given, clients are asked for a certificate, and `required` controls whether they must present one.
 pub(crate) fn for_clients(
     files: &[ConfiguredFile],
     contents: &[Vec<u8>],
@@ -41,14 +40,8 @@ pub(crate) fn for_clients(
     let key = PrivateKeyDer::from_pem_slice(&contents[1])
         .map_err(|error| files[1].invalid(format!("expected a PEM-encoded private key: {error}")))?;
     let provider = Arc::new(aws_lc_rs::default_provider());
-    let clients = contents.get(2).map(|ca| {
-        let crl = contents.get(3).map(Vec::as_slice);
-        ClientVerifier::from_pem(ca, crl, Arc::clone(&provider), required).map_err(|bad| {
-            let file = if bad.part == CredentialsPart::Revocations { &files[3] } else { &files[2] };
-            file.invalid(bad.problem)
-        })
-    });
-    let clients = clients.transpose()?;
+    let clients = contents.get(2).map(|ca| ClientVerifier::from_pem(ca, Arc::clone(&provider), required));
+    let clients = clients.transpose().map_err(|problem| files[2].invalid(problem))?;
     let client_verifier = clients.as_ref().map(|clients| Arc::clone(&clients.verifier));
     let verifier = client_verifier.unwrap_or_else(WebPkiClientVerifier::no_client_auth);
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
@@ -68,7 +61,7 @@ pub(crate) fn for_clients(
 
 /// Builds the credentials that a node uses to authenticate with its peers.
 ///
-/// `files` contains the certificate chain, the private key and the CA bundle, optionally followed by a CRL file.
+/// `files` contains the certificate chain, the private key and the CA bundle.
 pub(crate) fn for_node(
     files: &[ConfiguredFile],
     contents: &[Vec<u8>],
@@ -77,22 +70,21 @@ pub(crate) fn for_node(
 ) -> Result<Credentials, TrustError> {
     let now = Duration::from_millis(clock::wall().0);
     let [certificate, key, ca] = [0, 1, 2].map(|part| contents[part].as_slice());
-    let crl = contents.get(3).map(Vec::as_slice);
-    let credentials = Credentials::with_revocations(certificate, key, ca, crl, now);
+    let credentials = Credentials::from_pem(certificate, key, ca, now);
     let credentials = credentials.map_err(|bad| {
         let file = match bad.part {
             CredentialsPart::Certificate => &files[0],
             CredentialsPart::Key => &files[1],
             CredentialsPart::TrustAnchors => &files[2],
-            CredentialsPart::Revocations => &files[3],
         };
         file.invalid(bad.problem)
     })?;
     let identity = &credentials.identity;
     if identity.cluster != cluster || identity.node() != Some(node) {
         return Err(files[0].invalid(format!(
-            "certificate is for {identity}, but this is node `{node}` in cluster `{cluster}`; issue a matching one \
-             with `outpost ca issue`"
+            "certificate is for {identity}, but this is node `{node}` in cluster `{cluster}`; issue one for \
+             spiffe://{}/outpost/{cluster}/node/{node}",
+            identity.domain
         )));
     }
     Ok(credentials)

@@ -338,7 +338,7 @@ impl Telemetry {
     }
 
     fn trust(&self, page: &mut MetricsEncoder<'_>) -> fmt::Result {
-        let summary = TrustSummary::of(&self.trust, self.gossip_keys.as_ref(), &self.watched_files);
+        let summary = TrustSummary::of(&self.trust, &self.watched_files);
         let of_node = (summary.expires != Timestamp(0)).then(|| ("node", seconds(summary.expires)));
         let of_ingress =
             self.tls.as_ref().and_then(Acceptor::expires).map(|expires| ("ingress", expires.as_secs_f64()));
@@ -367,7 +367,9 @@ impl Telemetry {
             ),
             (!self.watched_files.is_empty()).then_some(([], unusable)),
         )?;
-        let keys = summary.keys.iter().enumerate();
+        let Some(GossipKeys { ciphers, datagrams }) = &self.gossip_keys else { return Ok(()) };
+        let ids: Vec<String> = ciphers.ids().map(|id| id.to_string()).collect();
+        let keys = ids.iter().enumerate();
         let keys = keys.map(|(at, id)| [("id", id.as_str()), ("use", if at == 0 { "encrypt" } else { "decrypt" })]);
         page.info(
             MetricDescriptor(
@@ -376,7 +378,6 @@ impl Telemetry {
             ),
             keys,
         )?;
-        let Some(GossipKeys { datagrams, .. }) = &self.gossip_keys else { return Ok(()) };
         let descriptor = MetricDescriptor("gossip_sent_datagrams", "Total number of gossip datagrams sent.");
         page.counter(descriptor, [([], datagrams.sent.load(Ordering::Relaxed))])?;
         let descriptor =

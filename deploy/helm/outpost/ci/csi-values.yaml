@@ -29,12 +29,11 @@ trust:
     trustDomain: example.org
     issuer: {name: outpost, kind: ClusterIssuer}
     attributes: {csi.cert-manager.io/renew-before: 8h}
-  crl: {secretName: shop-revoked, key: lists.pem}
 operator: {name: deploy}
 operators:
   deploy: {scope: admin}
   alice: {scope: operate, modules: [cart, catalog]}
-ingress: {tls: {secretName: shop-tls, clientCA: {secretName: shop-clients}, clientCRL: {secretName: shop-clients}}}
+ingress: {tls: {secretName: shop-tls, clientCA: {secretName: shop-clients}}}
 auth:
   policy:
     catalog: {clients: [anyone]}

@@ -141,10 +141,6 @@ spec:
         - name: OUTPOST_INGRESS__TLS__CLIENT_CA
           value: /etc/outpost/clients/ca.crt
         {{- end }}
-        {{- if $values.ingress.tls.clientCRL.secretName }}
-        - name: OUTPOST_INGRESS__TLS__CLIENT_CRL
-          value: /etc/outpost/client-crl/crl.pem
-        {{- end }}
         {{- if .required }}
         - name: OUTPOST_INGRESS__TLS__CLIENT_CERTIFICATES
           value: required
@@ -203,10 +199,6 @@ spec:
           value: /etc/outpost/trust/tls.key
         - name: OUTPOST_TRUST__CA
           value: /etc/outpost/trust/ca.crt
-        {{- if $values.trust.crl.secretName }}
-        - name: OUTPOST_TRUST__CRL
-          value: /etc/outpost/crl/crl.pem
-        {{- end }}
         {{- end }}
         {{- if not $values.persistence.enabled }}
         - name: OUTPOST_STORE__URL
@@ -285,11 +277,6 @@ spec:
         - name: trust
           mountPath: /etc/outpost/trust
           readOnly: true
-        {{- if $values.trust.crl.secretName }}
-        - name: crl
-          mountPath: /etc/outpost/crl
-          readOnly: true
-        {{- end }}
         {{- end }}
         {{- if $values.store.ca.secretName }}
         - name: store-ca
@@ -309,11 +296,6 @@ spec:
         {{- if $values.ingress.tls.clientCA.secretName }}
         - name: client-ca
           mountPath: /etc/outpost/clients
-          readOnly: true
-        {{- end }}
-        {{- if $values.ingress.tls.clientCRL.secretName }}
-        - name: client-crl
-          mountPath: /etc/outpost/client-crl
           readOnly: true
         {{- end }}
         {{- if $values.auth.policy }}
@@ -339,17 +321,6 @@ spec:
     - name: trust
       csi:
         {{- include "outpost.csiVolume" (list $root "node" "${POD_NAME}") | nindent 8 }}
-    {{- with $values.trust.crl }}
-    {{- if .secretName }}
-    - name: crl
-      secret:
-        secretName: {{ .secretName | quote }}
-        defaultMode: 0440
-        items:
-          - key: {{ .key | quote }}
-            path: crl.pem
-    {{- end }}
-    {{- end }}
     {{- end }}
     {{- if $values.operators }}
     - name: operators
@@ -382,17 +353,6 @@ spec:
         items:
           - key: {{ .key | quote }}
             path: ca.crt
-    {{- end }}
-    {{- end }}
-    {{- with $values.ingress.tls.clientCRL }}
-    {{- if .secretName }}
-    - name: client-crl
-      secret:
-        secretName: {{ .secretName | quote }}
-        defaultMode: 0440
-        items:
-          - key: {{ .key | quote }}
-            path: crl.pem
     {{- end }}
     {{- end }}
     {{- if $values.auth.policy }}

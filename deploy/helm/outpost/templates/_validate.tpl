@@ -47,8 +47,6 @@
 {{- if not $values.trust.csi.trustDomain -}}
 {{- fail "trust.csi.trustDomain is required when trust.mode is csi; set it to your SPIFFE trust domain, for example example.org" -}}
 {{- end -}}
-{{- else if $values.trust.crl.secretName -}}
-{{- fail "trust.crl requires trust.mode to be csi; to revoke access that is based on the cluster secret, rotate the secret" -}}
 {{- end -}}
 
 {{- if and (not $values.ingress.tls.secretName) (not $values.ingress.plaintext) -}}
@@ -60,9 +58,6 @@
 {{- $clientCA := $values.ingress.tls.clientCA -}}
 {{- if and $clientCA.required (not $clientCA.secretName) -}}
 {{- fail "ingress.tls.clientCA.required is true, but no client CA is configured; set ingress.tls.clientCA.secretName to a Secret that contains the CA bundle" -}}
-{{- end -}}
-{{- if and $values.ingress.tls.clientCRL.secretName (not $clientCA.secretName) -}}
-{{- fail "ingress.tls.clientCRL requires ingress.tls.clientCA, because client certificates are not requested otherwise" -}}
 {{- end -}}
 {{- if and $clientCA.secretName (not $values.ingress.tls.secretName) -}}
 {{- fail "ingress.tls.clientCA requires TLS; set ingress.tls.secretName to a Secret that contains tls.crt and tls.key, and disable ingress.plaintext" -}}
@@ -133,8 +128,6 @@
   (list "trust.certificate" "use trust.mode instead")
   (list "trust.key" "use trust.mode instead")
   (list "trust.ca" "use trust.mode instead")
-  (list "trust.gossip_keys" "the keys are derived from the cluster secret")
-  (list "trust.crl" "use trust.crl instead")
   (list "ingress.listen" "remove it")
   (list "ingress.allow_plaintext" "use ingress.plaintext instead")
   (list "ingress.tls" "use ingress.tls.secretName and ingress.tls.clientCA instead")

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outpost_identity::keyring::{self, GossipKey};
+use outpost_identity::gossip::GossipKey;
 use outpost_proto::id::{Epoch, Timestamp};
 use tokio::{
     net::UdpSocket,
@@ -10,10 +10,7 @@ use tokio::{
 };
 
 use super::*;
-use crate::{
-    config::{PlaintextGossip, TrustSettings},
-    membership::{InstanceStage, NodeIdentity},
-};
+use crate::membership::{InstanceStage, NodeIdentity};
 
 const ROUND: Duration = Duration::from_millis(50);
 /// Failure detector threshold. This amounts to two seconds of silence, which is longer than stalls on a busy machine.
@@ -477,13 +474,9 @@ async fn dead_process_never_supersedes_a_live_one() {
 }
 
 /// Adds gossip keys to `options`. Each key consists of one byte from `keys`, repeated.
-fn encrypted(mut options: GossipOptions, keys: &[u8], plain: PlaintextGossip) -> GossipOptions {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("gossip.keys");
+fn encrypted(mut options: GossipOptions, keys: &[u8]) -> GossipOptions {
     let keys: Vec<_> = keys.iter().map(|byte| GossipKey::new([*byte; 32])).collect();
-    std::fs::write(&path, keyring::render(&keys)).unwrap();
-    let settings = TrustSettings { gossip_keys: Some(path), plaintext_gossip: plain, ..TrustSettings::default() };
-    options.gossip_keys = GossipKeys::load(&settings, None).unwrap();
+    options.gossip_keys = Some(GossipKeys::new(&keys));
     options
 }
 
@@ -498,7 +491,7 @@ async fn pair(configure: impl Fn(usize, GossipOptions) -> GossipOptions) -> [Mem
 #[tokio::test]
 async fn nodes_with_a_common_gossip_key_see_each_other() {
     let keys: [&[u8]; 2] = [&[1, 2], &[2, 1]];
-    let [one, two] = pair(|node, options| encrypted(options, keys[node], PlaintextGossip::Reject)).await;
+    let [one, two] = pair(|node, options| encrypted(options, keys[node])).await;
     wait_alive(&one, &["n-0", "n-1"]).await;
     wait_alive(&two, &["n-0", "n-1"]).await;
     // This value does not fit in a single datagram.
@@ -515,10 +508,10 @@ async fn nodes_with_a_common_gossip_key_see_each_other() {
 #[tokio::test]
 async fn nodes_without_a_common_gossip_key_stay_apart() {
     for outsider_keys in [None, Some(&[3][..])] {
-        let ours = |options| encrypted(options, &[1], PlaintextGossip::Reject);
+        let ours = |options| encrypted(options, &[1]);
         let [one, outsider] = pair(|node, options| match (node, outsider_keys) {
             (0, _) => ours(options),
-            (_, Some(keys)) => encrypted(options, keys, PlaintextGossip::Reject),
+            (_, Some(keys)) => encrypted(options, keys),
             (_, None) => options,
         })
         .await;
@@ -532,25 +525,8 @@ async fn nodes_without_a_common_gossip_key_stay_apart() {
 }
 
 #[tokio::test]
-async fn cluster_adopts_gossip_encryption_in_steps() {
-    use PlaintextGossip::{Accept, Reject, Send};
-    // Each pair holds two adjacent rollout steps. Test both orders, since either node can initiate the handshake.
-    for modes in [[None, Some(Send)], [Some(Send), Some(Accept)], [Some(Accept), Some(Reject)]] {
-        for modes in [modes, [modes[1], modes[0]]] {
-            let [one, two] = pair(|node, options| match modes[node] {
-                None => options,
-                Some(plain) => encrypted(options, &[1], plain),
-            })
-            .await;
-            wait_alive(&one, &["n-0", "n-1"]).await;
-            wait_alive(&two, &["n-0", "n-1"]).await;
-        }
-    }
-}
-
-#[tokio::test]
 async fn garbage_datagrams_do_not_stop_gossip() {
-    let [one, two] = pair(|_, options| encrypted(options, &[1], PlaintextGossip::Reject)).await;
+    let [one, two] = pair(|_, options| encrypted(options, &[1])).await;
     wait_alive(&one, &["n-0", "n-1"]).await;
     let outsider = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let at = one.members().borrow()[&node("n-0")].address;

@@ -10,8 +10,8 @@ fn key(byte: u8) -> GossipKey {
     GossipKey::new([byte; 32])
 }
 
-fn ring(keys: &[u8]) -> Keyring {
-    Keyring::new(&keys.iter().map(|byte| key(*byte)).collect::<Vec<_>>())
+fn ciphers(keys: &[u8]) -> Ciphers {
+    Ciphers::new(&keys.iter().map(|byte| key(*byte)).collect::<Vec<_>>())
 }
 
 fn to() -> SocketAddr {
@@ -47,7 +47,7 @@ fn nonces() -> impl FnMut() -> [u8; NONCE_LEN] {
 }
 
 fn encrypted(message: &[u8]) -> Vec<Vec<u8>> {
-    encryptor().seal(&ring(&[1]), message, to(), NOW, nonces()).unwrap()
+    encryptor().seal(&ciphers(&[1]), message, to(), NOW, nonces()).unwrap()
 }
 
 #[test]
@@ -55,8 +55,8 @@ fn replayed_datagram_is_rejected() {
     let mut decryptor = decryptor();
     let datagrams = encrypted(b"hello");
     assert_eq!(datagrams.len(), 1);
-    assert_eq!(decryptor.open(&ring(&[1]), &datagrams[0], NOW), delivered(b"hello"));
-    assert_eq!(decryptor.open(&ring(&[1]), &datagrams[0], NOW), Err(DropReason::Replayed));
+    assert_eq!(decryptor.open(&ciphers(&[1]), &datagrams[0], NOW), delivered(b"hello"));
+    assert_eq!(decryptor.open(&ciphers(&[1]), &datagrams[0], NOW), Err(DropReason::Replayed));
 }
 
 #[test]
@@ -68,24 +68,24 @@ fn large_message_is_reassembled_from_fragments_in_any_order() {
     let mut decryptor = decryptor();
     let (last, first) = datagrams.split_last().unwrap();
     for datagram in first {
-        assert_eq!(decryptor.open(&ring(&[1]), datagram, NOW), Ok(None));
+        assert_eq!(decryptor.open(&ciphers(&[1]), datagram, NOW), Ok(None));
     }
-    assert_eq!(decryptor.open(&ring(&[1]), last, NOW), delivered(&message));
+    assert_eq!(decryptor.open(&ciphers(&[1]), last, NOW), delivered(&message));
     assert_eq!(decryptor.waiting, 0);
     let too_long = vec![0; MAX_FRAGMENTS * MAX_FRAGMENT_SIZE + 1];
-    assert_eq!(encryptor().seal(&ring(&[1]), &too_long, to(), NOW, nonces()), Err(OversizedMessage(too_long.len())));
+    assert_eq!(encryptor().seal(&ciphers(&[1]), &too_long, to(), NOW, nonces()), Err(OversizedMessage(too_long.len())));
 }
 
 #[test]
 fn incomplete_messages_are_evicted() {
     let datagrams = encrypted(&[0; 3000]);
     let mut decryptor = decryptor();
-    assert_eq!(decryptor.open(&ring(&[1]), &datagrams[0], NOW), Ok(None));
+    assert_eq!(decryptor.open(&ciphers(&[1]), &datagrams[0], NOW), Ok(None));
     assert!(decryptor.waiting > 0);
     decryptor.evict_expired(NOW + REASSEMBLY_TIMEOUT_SECS + 1);
     assert_eq!(decryptor.waiting, 0);
     assert_eq!(
-        decryptor.open(&ring(&[1]), &datagrams[1], NOW + REASSEMBLY_TIMEOUT_SECS + 1),
+        decryptor.open(&ciphers(&[1]), &datagrams[1], NOW + REASSEMBLY_TIMEOUT_SECS + 1),
         Ok(None),
         "the first fragment should have been evicted"
     );
@@ -96,23 +96,26 @@ fn incomplete_messages_are_evicted() {
 #[test]
 fn datagram_cannot_be_decrypted_without_its_key() {
     let datagram = &encrypted(b"hello")[0];
-    assert_eq!(decryptor().open(&ring(&[2]), datagram, NOW), Err(DropReason::UnknownKey));
-    // Any key in the keyring can decrypt, not just the first.
-    assert_eq!(decryptor().open(&ring(&[2, 1]), datagram, NOW), delivered(b"hello"));
+    assert_eq!(decryptor().open(&ciphers(&[2]), datagram, NOW), Err(DropReason::UnknownKey));
+    // Any of the keys can decrypt, not just the first.
+    assert_eq!(decryptor().open(&ciphers(&[2, 1]), datagram, NOW), delivered(b"hello"));
     let mut plain = datagram.clone();
     plain[..2].copy_from_slice(&45_139u16.to_le_bytes());
-    assert_eq!(decryptor().open(&ring(&[1]), &plain, NOW), Err(DropReason::Unencrypted));
+    assert_eq!(decryptor().open(&ciphers(&[1]), &plain, NOW), Err(DropReason::Unencrypted));
 }
 
 #[test]
 fn datagrams_for_other_nodes_or_clusters_are_dropped() {
     let datagram = &encrypted(b"hello")[0];
     let other = "10.0.0.3:7002".parse().unwrap();
-    assert_eq!(GossipDecryptor::new("shop", other).open(&ring(&[1]), datagram, NOW), Err(DropReason::WrongRecipient));
-    assert_eq!(GossipDecryptor::new("bank", to()).open(&ring(&[1]), datagram, NOW), Err(DropReason::AuthFailed));
+    assert_eq!(
+        GossipDecryptor::new("shop", other).open(&ciphers(&[1]), datagram, NOW),
+        Err(DropReason::WrongRecipient)
+    );
+    assert_eq!(GossipDecryptor::new("bank", to()).open(&ciphers(&[1]), datagram, NOW), Err(DropReason::AuthFailed));
     // IPv4-mapped IPv6 addresses are treated as equal to their IPv4 form.
     let mapped = SocketAddr::new("::ffff:10.0.0.2".parse().unwrap(), 7002);
-    assert_eq!(GossipDecryptor::new("shop", mapped).open(&ring(&[1]), datagram, NOW), delivered(b"hello"));
+    assert_eq!(GossipDecryptor::new("shop", mapped).open(&ciphers(&[1]), datagram, NOW), delivered(b"hello"));
 }
 
 #[test]
@@ -120,18 +123,18 @@ fn old_datagrams_are_accepted_only_from_known_senders() {
     let mut decryptor = decryptor();
     let mut encryptor = encryptor();
     let mut nonces = nonces();
-    let mut at = |seconds| encryptor.seal(&ring(&[1]), b"a", to(), seconds, &mut nonces).unwrap().remove(0);
+    let mut at = |seconds| encryptor.seal(&ciphers(&[1]), b"a", to(), seconds, &mut nonces).unwrap().remove(0);
     let old = at(NOW - MAX_SKEW_SECS - 1);
     let new = at(NOW);
     let late = at(NOW - MAX_SKEW_SECS - 1);
-    assert_eq!(decryptor.open(&ring(&[1]), &old, NOW), Err(DropReason::StaleTimestamp));
+    assert_eq!(decryptor.open(&ciphers(&[1]), &old, NOW), Err(DropReason::StaleTimestamp));
     let difference = decryptor.clock.expect("clock skew should be recorded").to_string();
     assert!(difference.contains(" is 1m 1s behind this node's clock"), "{difference}");
-    assert!(decryptor.open(&ring(&[1]), &new, NOW).is_ok());
-    assert!(decryptor.open(&ring(&[1]), &late, NOW).is_ok());
+    assert!(decryptor.open(&ciphers(&[1]), &new, NOW).is_ok());
+    assert!(decryptor.open(&ciphers(&[1]), &late, NOW).is_ok());
     // After the boot ID is evicted, replays are caught by the timestamp check instead.
     let later = NOW + SENDER_TTL_SECS + 1;
-    assert_eq!(decryptor.open(&ring(&[1]), &new, later), Err(DropReason::StaleTimestamp));
+    assert_eq!(decryptor.open(&ciphers(&[1]), &new, later), Err(DropReason::StaleTimestamp));
 }
 
 #[test]
@@ -141,19 +144,19 @@ fn memory_is_bounded_even_for_senders_with_a_key() {
     let mut nonces = nonces();
     for boot in 0..MAX_BOOTS as u64 {
         let mut encryptor = GossipEncryptor::new("shop", from(), boot.to_be_bytes());
-        let datagram = encryptor.seal(&ring(&[1]), b"a", to(), NOW, &mut nonces).unwrap().remove(0);
-        assert!(decryptor.open(&ring(&[1]), &datagram, NOW).is_ok());
+        let datagram = encryptor.seal(&ciphers(&[1]), b"a", to(), NOW, &mut nonces).unwrap().remove(0);
+        assert!(decryptor.open(&ciphers(&[1]), &datagram, NOW).is_ok());
     }
-    let one_more = encryptor().seal(&ring(&[1]), b"a", to(), NOW, &mut nonces).unwrap().remove(0);
-    assert_eq!(decryptor.open(&ring(&[1]), &one_more, NOW), Err(DropReason::OverCapacity));
+    let one_more = encryptor().seal(&ciphers(&[1]), b"a", to(), NOW, &mut nonces).unwrap().remove(0);
+    assert_eq!(decryptor.open(&ciphers(&[1]), &one_more, NOW), Err(DropReason::OverCapacity));
 
     let mut decryptor = self::decryptor();
     let mut encryptor = encryptor();
     let mut dropped = 0;
     for _ in 0..2 * MAX_PARTIAL {
-        let datagrams = encryptor.seal(&ring(&[1]), &[0; 60_000], to(), NOW, &mut nonces).unwrap();
+        let datagrams = encryptor.seal(&ciphers(&[1]), &[0; 60_000], to(), NOW, &mut nonces).unwrap();
         for datagram in &datagrams[1..] {
-            dropped += usize::from(decryptor.open(&ring(&[1]), datagram, NOW) == Err(DropReason::OverCapacity));
+            dropped += usize::from(decryptor.open(&ciphers(&[1]), datagram, NOW) == Err(DropReason::OverCapacity));
         }
         assert!(decryptor.waiting <= MAX_REASSEMBLY_BYTES);
     }
@@ -167,7 +170,7 @@ proptest! {
         if cut {
             datagram.splice(..0, MAGIC.into_iter().chain(key(1).id().0));
         }
-        prop_assert!(decryptor().open(&ring(&[1]), &datagram, NOW).is_err());
+        prop_assert!(decryptor().open(&ciphers(&[1]), &datagram, NOW).is_err());
     }
 
     #[test]
@@ -175,7 +178,7 @@ proptest! {
         let mut datagram = encrypted(&vec![0; size]).remove(0);
         let at = at % (8 * datagram.len());
         datagram[at / 8] ^= 1 << (at % 8);
-        prop_assert!(decryptor().open(&ring(&[1]), &datagram, NOW).is_err());
+        prop_assert!(decryptor().open(&ciphers(&[1]), &datagram, NOW).is_err());
     }
 
     #[test]

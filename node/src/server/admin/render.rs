@@ -324,7 +324,6 @@ fn node<'a>(
         address: known.map(|member| member.address.to_string()).unwrap_or_default(),
         admin: known.map(|member| member.admin.clone()).unwrap_or_default(),
         certificate_expires_ms: known.map_or(0, |member| member.trust.expires.0),
-        gossip_keys: known.map(|member| member.trust.keys.clone()).unwrap_or_default(),
         persistent: known.map(|member| member.persistent).or(record.map(|record| record.persistent)).unwrap_or(false),
         labels: record.map(|record| record.labels.clone().into_iter().collect()).unwrap_or_default(),
         modules: match state {

@@ -623,46 +623,29 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connection_ends_when_peer_stops_trusting_our_ca() {
-        let ca = TestCa::new();
-        let next = TestCa::new();
-        let ours = ca.trust("here");
-        let theirs = ca.trust("peer");
-        let peer = peer_with(&theirs, ours).await;
-        call(&peer.link, "Echo", Bytes::new()).await.unwrap();
-        let both = format!("{}{}", ca.pem, next.pem);
-        let reload = |authorities: &str| {
-            ca.write("ca.pem", authorities);
-            test_ca::reload(&theirs);
-        };
-        reload(&both);
-        let [certificate, key] = next.issue("peer", A_DAY).map(|path| std::fs::read_to_string(path.unwrap()).unwrap());
-        ca.write("peer.pem", &certificate);
-        ca.write("peer.key", &key);
-        test_ca::reload(&theirs);
-        reload(&next.pem);
-        let end = Instant::now() + TEST_TIMEOUT;
-        while !matches!(call(&peer.link, "Echo", Bytes::new()).await, Err(SendError::NotSent(..))) {
-            assert!(Instant::now() < end, "calls should fail once our CA is untrusted");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    }
-
-    #[tokio::test]
-    async fn connection_ends_when_either_certificate_is_revoked() {
-        for revoked in ["here", "peer"] {
+    async fn connection_ends_when_either_side_stops_trusting_the_ca() {
+        for node in ["here", "peer"] {
             let ca = TestCa::new();
-            ca.revoke(&[], A_DAY);
+            let next = TestCa::new();
             let ours = ca.trust("here");
             let theirs = ca.trust("peer");
-            let other = if revoked == "here" { theirs.clone() } else { ours.clone() };
+            let changed = if node == "here" { ours.clone() } else { theirs.clone() };
             let peer = peer_with(&theirs, ours).await;
             call(&peer.link, "Echo", Bytes::new()).await.unwrap();
-            ca.revoke(&[revoked], A_DAY);
-            test_ca::reload(&other);
+            let reload = |authorities: &str| {
+                ca.write("ca.pem", authorities);
+                test_ca::reload(&changed);
+            };
+            reload(&format!("{}{}", ca.pem, next.pem));
+            let [certificate, key] =
+                next.issue(node, A_DAY).map(|path| std::fs::read_to_string(path.unwrap()).unwrap());
+            ca.write(&format!("{node}.pem"), &certificate);
+            ca.write(&format!("{node}.key"), &key);
+            test_ca::reload(&changed);
+            reload(&next.pem);
             let end = Instant::now() + TEST_TIMEOUT;
             while !matches!(call(&peer.link, "Echo", Bytes::new()).await, Err(SendError::NotSent(..))) {
-                assert!(Instant::now() < end, "{revoked}: calls should fail after revocation");
+                assert!(Instant::now() < end, "{node}: calls should fail once the old CA is untrusted");
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         }

@@ -84,7 +84,7 @@ impl PendingUpgrade {
             copied = tunnel.copy() => matches!(copied, Ok(BodyEnd::Aborted)),
             () = permit.close_signal() => true,
             () = connection.displaced.cancelled() => return,
-            () = revoked(lifetime) => return,
+            () = untrusted(lifetime) => return,
         };
         // Bound the close handshake in case the client is unresponsive. Boxing keeps the future small while the socket
         // is idle.
@@ -95,7 +95,7 @@ impl PendingUpgrade {
 /// Waits until the client's certificate is no longer trusted.
 ///
 /// The connection task normally checks this, but it exits when the connection is upgraded.
-async fn revoked(lifetime: Option<Arc<ConnectionLifetime>>) {
+async fn untrusted(lifetime: Option<Arc<ConnectionLifetime>>) {
     let Some(mut lifetime) = lifetime.map(|lifetime| Box::new(Arc::unwrap_or_clone(lifetime))) else {
         return pending().await;
     };

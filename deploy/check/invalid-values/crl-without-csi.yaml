@@ -1,2 +1,0 @@
-# error: trust.crl requires trust.mode to be csi
-trust: {crl: {secretName: a}}

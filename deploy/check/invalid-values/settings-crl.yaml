@@ -1,2 +1,0 @@
-# error: use trust.crl instead
-settings: {trust: {crl: /a}}
