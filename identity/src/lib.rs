@@ -6,7 +6,9 @@
 //! - [`token`]: operator bearer tokens.
 //! - [`gossip`]: gossip encryption keys.
 //! - [`postgres`]: verification of PostgreSQL server certificates.
+//! - [`crypto`]: the choice of cryptography library.
 
+pub mod crypto;
 pub mod gossip;
 mod hex;
 pub mod mutual;

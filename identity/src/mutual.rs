@@ -15,14 +15,14 @@ use rustls::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor,
     },
-    crypto::{CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature},
+    crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject as _},
     server::{ParsedCertificate, WebPkiClientVerifier, danger::ClientCertVerifier},
     version::TLS13,
 };
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, parse_x509_certificate, time::ASN1Time};
 
-use crate::Identity;
+use crate::{Identity, crypto};
 
 /// TLS configuration for one side of a mutual TLS connection, built from its certificate, private key and trusted CAs.
 #[derive(Debug, Clone)]
@@ -97,7 +97,7 @@ impl Credentials {
         let info = parse_certificate(&chain[0]).map_err(|problem| bad(CredentialsPart::Certificate, problem))?;
         let roots = roots(authorities).map_err(|problem| bad(CredentialsPart::TrustAnchors, problem))?;
 
-        let provider = Arc::new(aws_lc_rs::default_provider());
+        let provider = crypto::provider();
         // rustls fixes whether a client certificate is required when the verifier is built, so we need one verifier for
         // each mode.
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
@@ -163,7 +163,7 @@ impl Credentials {
 /// # Errors
 /// Returns an error message if the CA bundle is invalid.
 pub fn without_certificate(authorities: &[u8]) -> Result<Arc<ClientConfig>, String> {
-    let provider = Arc::new(aws_lc_rs::default_provider());
+    let provider = crypto::provider();
     let roots = roots(authorities)?;
     let server_verifier = ServerVerifier { roots, algorithms: provider.signature_verification_algorithms };
     let client = client(&provider, server_verifier).map_err(|error| describe_error(&error))?;

@@ -17,7 +17,7 @@ use rustls::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
-    crypto::{self, WebPkiSupportedAlgorithms, aws_lc_rs},
+    crypto::{self, WebPkiSupportedAlgorithms},
     pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime},
     server::ParsedCertificate,
 };
@@ -54,7 +54,7 @@ impl PostgresVerifier {
     pub fn new(verification: Verification, roots: Vec<CertificateDer<'static>>) -> Self {
         let mut anchors = RootCertStore::empty();
         anchors.add_parsable_certificates(roots.iter().cloned());
-        let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
+        let algorithms = crate::crypto::provider().signature_verification_algorithms;
         Self { verification, roots, anchors, algorithms }
     }
 

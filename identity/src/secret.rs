@@ -19,9 +19,9 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     PKCS_ED25519, SanType,
 };
-use rustls::crypto::{aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256, tls13};
+use rustls::crypto::tls13;
 
-use crate::{Identity, Role, gossip::GossipKey, hex, mutual::Credentials};
+use crate::{Identity, Role, crypto, gossip::GossipKey, hex, mutual::Credentials};
 
 /// Minimum length of a secret, in characters.
 const MIN_LENGTH: usize = 32;
@@ -187,9 +187,7 @@ impl fmt::Debug for ClusterSecret {
 
 impl DerivedKeys {
     fn of(secret: &str) -> Self {
-        // A TLS 1.3 cipher suite is how rustls exposes the HKDF implementation of its crypto provider.
-        let hkdf = TLS13_AES_128_GCM_SHA256.tls13().expect("this is a TLS 1.3 cipher suite").hkdf_provider;
-        let expander = hkdf.extract_from_secret(Some(b"outpost cluster secret v1"), secret.as_bytes());
+        let expander = crypto::hkdf_sha256().extract_from_secret(Some(b"outpost cluster secret v1"), secret.as_bytes());
         let id: [u8; 8] = tls13::expand(&*expander, &[b"id"]);
         Self {
             id: hex::render(&id),

@@ -103,6 +103,7 @@
 //! | `sqlite` | Enables storing durable state in SQLite | Yes |
 //! | `postgres` | Enables storing durable state in PostgreSQL | Yes |
 //! | `otlp` | Enables exporting traces to an OpenTelemetry collector | Yes |
+//! | `aws-lc` | Uses AWS-LC instead of ring, which adds post-quantum key exchange to TLS | No |
 //! | `kubernetes` | Enables node discovery using EndpointSlices, and pools that scale a Deployment | No |
 //! | `kubernetes-client` | Like `kubernetes`, but lets the application select the `k8s-openapi` version | No |
 //! | `dns` | Enables resolving external modules through SRV records or a specific name server | No |

@@ -12,7 +12,7 @@ use std::{
 
 use hyper_util::rt::TokioIo;
 use outpost_identity::{
-    Role,
+    Role, crypto,
     mutual::{self, Credentials},
     secret::ClusterSecret,
 };
@@ -26,7 +26,6 @@ use tokio_rustls::{
     TlsConnector,
     rustls::{
         ClientConfig, ServerConfig,
-        crypto::aws_lc_rs,
         pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject as _},
     },
 };
@@ -86,7 +85,7 @@ impl Files {
     pub fn server(&self) -> Arc<ServerConfig> {
         let chain = CertificateDer::from_pem_file(&self.certificate).expect("certificate should be valid");
         let key = PrivateKeyDer::from_pem_file(&self.key).expect("key should be valid");
-        let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+        let config = ServerConfig::builder_with_provider(crypto::provider())
             .with_safe_default_protocol_versions()
             .and_then(|config| config.with_no_client_auth().with_single_cert(vec![chain], key));
         Arc::new(config.expect("key should match the certificate"))

@@ -1,7 +1,10 @@
 //! A JWT issuer for test clients.
 
-use jsonwebtoken::{Algorithm, EncodingKey, Header, encode, jwk::Jwk};
-use rcgen::KeyPair;
+use data_encoding::BASE64URL_NOPAD;
+use ring::{
+    rand::SystemRandom,
+    signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _},
+};
 use serde_json::{Value, json};
 use tonic::{
     Request, Status,
@@ -18,7 +21,7 @@ pub const AUDIENCE: &str = "shop";
 
 /// An issuer of tokens.
 pub struct TokenIssuer {
-    key: EncodingKey,
+    key: EcdsaKeyPair,
     name: String,
 }
 
@@ -35,25 +38,26 @@ impl TokenIssuer {
     /// Panics if key generation fails.
     #[must_use]
     pub fn new(name: &str) -> Self {
-        let key = KeyPair::generate().expect("key should be valid").serialize_der();
-        Self { key: EncodingKey::from_ec_der(&key), name: name.to_owned() }
+        let random = SystemRandom::new();
+        let pkcs8 =
+            EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &random).expect("failed to generate key");
+        let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, pkcs8.as_ref(), &random)
+            .expect("key should be valid");
+        Self { key, name: name.to_owned() }
     }
 
     /// Returns the public key that verifies the tokens.
-    ///
-    /// # Panics
-    /// Panics if the key is not a valid ES256 key.
     #[must_use]
     pub fn jwk(&self) -> Value {
-        let mut jwk = Jwk::from_encoding_key(&self.key, Algorithm::ES256).expect("key is a valid ES256 key");
-        jwk.common.key_id = Some(self.name.clone());
-        serde_json::to_value(jwk).expect("a JWK is always serializable")
+        let (x, y) = self.key.public_key().as_ref()[1..].split_at(32);
+        let [x, y] = [x, y].map(|coordinate| BASE64URL_NOPAD.encode(coordinate));
+        json!({ "kty": "EC", "crv": "P-256", "alg": "ES256", "kid": self.name, "x": x, "y": y })
     }
 
     /// Returns a token that expires in `seconds` seconds. Pass a negative value to get an expired token.
     ///
     /// # Panics
-    /// Panics if the key is not a valid ES256 key.
+    /// Panics if signing fails.
     #[must_use]
     pub fn token(&self, subject: &str, scopes: &str, seconds: i64) -> String {
         let expires = i64::try_from(wall().as_secs()).unwrap_or(i64::MAX).saturating_add(seconds);
@@ -64,11 +68,13 @@ impl TokenIssuer {
     /// Returns a token with exactly these claims.
     ///
     /// # Panics
-    /// Panics if the key is not a valid ES256 key.
+    /// Panics if signing fails.
     #[must_use]
     pub fn sign(&self, claims: &Value) -> String {
-        let header = Header { kid: Some(self.name.clone()), ..Header::new(Algorithm::ES256) };
-        encode(&header, claims, &self.key).expect("key is a valid ES256 key")
+        let header = json!({ "alg": "ES256", "kid": self.name });
+        let message = [&header, claims].map(|part| BASE64URL_NOPAD.encode(part.to_string().as_bytes())).join(".");
+        let signature = self.key.sign(&SystemRandom::new(), message.as_bytes()).expect("failed to sign token");
+        format!("{message}.{}", BASE64URL_NOPAD.encode(signature.as_ref()))
     }
 }
 

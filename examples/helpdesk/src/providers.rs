@@ -1,7 +1,7 @@
 //! Calls to other systems. Webhooks are really sent, but payments and email only write to the log.
 
 use outpost::{Queue, Rate, prelude::*, retry_after};
-use reqwest::{Client, StatusCode, Url, redirect::Policy};
+use reqwest::{Client, ClientBuilder, StatusCode, Url, redirect::Policy};
 use tonic::{Request, Response};
 
 use crate::{MINUTE, require, v1::providers_server::Providers, v1::*};
@@ -9,10 +9,17 @@ use crate::{MINUTE, require, v1::providers_server::Providers, v1::*};
 pub fn module() -> Module {
     let webhooks = Queue::new(ProvidersCall::webhook).key(host).rate_per_key(Rate::per_second(5));
     let providers = Module::new("providers", async |settings: Config<Settings>| {
-        let client = Client::builder().https_only(!settings.allow_http).redirect(Policy::none()).build();
+        let client = http_client().https_only(!settings.allow_http).build();
         client.map(|client| ProvidersServer::new(Gateway(client)))
     });
     providers.stateless().queue(webhooks).queue(Queue::new(ProvidersCall::review).max_attempts(200))
+}
+
+/// Configures reqwest to use ring, as Outpost does, so that only one cryptography library is compiled.
+#[allow(deprecated, reason = "rustls prefers AWS-LC for its post-quantum key exchange")]
+pub fn http_client() -> ClientBuilder {
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    Client::builder().redirect(Policy::none())
 }
 
 fn host(notice: &Notice) -> String {

@@ -7,12 +7,13 @@ use std::{
 
 use axum::{Json, Router, routing::post};
 use outpost_testkit::{TestCluster, nodes, until};
-use reqwest::{Client, StatusCode, redirect::Policy};
+use reqwest::{Client, StatusCode};
 use tokio::{net::TcpListener, time::Instant};
 use tonic::{Request, Response, Status};
 
 use crate::{
     DAY,
+    providers::http_client,
     v1::{Notice, ProvidersServer, Team, providers_server::Providers},
 };
 
@@ -25,7 +26,7 @@ struct Browser {
 
 impl Browser {
     fn new(cluster: &TestCluster) -> Self {
-        let client = Client::builder().redirect(Policy::none()).no_proxy().build().unwrap();
+        let client = http_client().no_proxy().build().unwrap();
         Self { client, site: format!("http://{}", cluster.node("n1").ingress_address()), cookie: String::new() }
     }
 

@@ -154,7 +154,7 @@ fn version_1_certificate_must_be_signed_by_a_root() {
 
 /// Performs a handshake with a server that presents `certificate` and signs with `key`.
 fn handshake(certificate: &Der, key: &KeyPair, version: &'static SupportedProtocolVersion) -> Result<(), Error> {
-    let provider = Arc::new(aws_lc_rs::default_provider());
+    let provider = crate::crypto::provider();
     let key = provider.key_provider.load_private_key(PrivateKeyDer::Pkcs8(key.serialize_der().into()))?;
     let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[version])?

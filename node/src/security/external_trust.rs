@@ -7,13 +7,13 @@ use std::{
 };
 
 use http::HeaderValue;
+use outpost_identity::crypto;
 use outpost_proto::external::Address;
 use tokio_rustls::{
     TlsConnector,
     client::TlsStream,
     rustls::{
         ClientConfig, RootCertStore,
-        crypto::aws_lc_rs,
         pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject as _},
         sign::{CertifiedKey, SingleCertAndKey},
     },
@@ -102,7 +102,7 @@ impl ExternalTrust {
             Some(roots) => Arc::clone(roots),
             None => system_roots().await?,
         };
-        let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
+        let config = ClientConfig::builder_with_provider(crypto::provider());
         let config =
             config.with_safe_default_protocol_versions().map_err(io::Error::other)?.with_root_certificates(roots);
         let mut config = match credentials.own.clone() {
@@ -138,7 +138,7 @@ fn credentials(files: &[ConfiguredFile], contents: &[Vec<u8>]) -> Result<Externa
                 // `load` lists the certificate before the key, so `chain` has already been read.
                 let key = PrivateKeyDer::from_pem_slice(content)
                     .map_err(|_| file.invalid("no PEM-encoded private key found"))?;
-                let own = CertifiedKey::from_der(chain.clone(), key, &aws_lc_rs::default_provider());
+                let own = CertifiedKey::from_der(chain.clone(), key, &crypto::provider());
                 all.own = Some(Arc::new(own.map_err(|error| file.invalid(error))?));
             }
             _ => {

@@ -10,13 +10,14 @@ use http::{Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use outpost_identity::crypto;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::sleep,
 };
 use tokio_rustls::{
     TlsConnector,
-    rustls::{ClientConfig, crypto::aws_lc_rs, pki_types::ServerName},
+    rustls::{ClientConfig, pki_types::ServerName},
 };
 
 use super::external_trust::system_roots;
@@ -58,7 +59,7 @@ pub(super) async fn get(url: &str, allow_plaintext: bool) -> Result<Bytes, GetEr
     match url.scheme_str().unwrap_or_default() {
         "https" => {
             let name = ServerName::try_from(name).map_err(|_| GetError::InvalidUrl)?;
-            let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
+            let config = ClientConfig::builder_with_provider(crypto::provider());
             let config = config.with_safe_default_protocol_versions().map_err(io::Error::other)?;
             let config = config.with_root_certificates(system_roots().await?).with_no_client_auth();
             let stream = TlsConnector::from(Arc::new(config)).connect(name, connect(&url, 443).await?).await;

@@ -2,10 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use outpost_identity::mutual::{self, ClientVerifier, Credentials, CredentialsPart};
+use outpost_identity::{
+    crypto,
+    mutual::{self, ClientVerifier, Credentials, CredentialsPart},
+};
 use tokio_rustls::rustls::{
     ServerConfig,
-    crypto::aws_lc_rs,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
     server::{NoServerSessionStorage, WebPkiClientVerifier},
 };
@@ -39,7 +41,7 @@ pub(crate) fn for_clients(
     let expires = mutual::client_certificate(&chain).ok().map(|presented| presented.expires);
     let key = PrivateKeyDer::from_pem_slice(&contents[1])
         .map_err(|error| files[1].invalid(format!("expected a PEM-encoded private key: {error}")))?;
-    let provider = Arc::new(aws_lc_rs::default_provider());
+    let provider = crypto::provider();
     let clients = contents.get(2).map(|ca| ClientVerifier::from_pem(ca, Arc::clone(&provider), required));
     let clients = clients.transpose().map_err(|problem| files[2].invalid(problem))?;
     let client_verifier = clients.as_ref().map(|clients| Arc::clone(&clients.verifier));

@@ -4,23 +4,16 @@
 //! each key is only used with the algorithms it is intended for. Valid tokens are cached, because verifying a signature
 //! takes longer than a typical call.
 
-use std::{
-    fmt,
-    num::NonZeroUsize,
-    sync::{Arc, Once},
-    time::Duration,
-};
+use std::{fmt, num::NonZeroUsize, sync::Arc, time::Duration};
 
 use data_encoding::BASE64URL_NOPAD;
-use jsonwebtoken::{
-    Algorithm, AlgorithmFamily, DecodingKey,
-    crypto::{aws_lc, verify},
-    dangerous::insecure_decode_claims,
-    jwk::{AlgorithmParameters, EllipticCurve, Jwk, JwkSet, KeyAlgorithm, PublicKeyUse},
-};
 use lru::LruCache;
+use outpost_identity::crypto::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use parking_lot::Mutex;
-use serde::{Deserialize, Deserializer, de::Error as _};
+use serde::{
+    Deserialize,
+    de::{DeserializeOwned, IntoDeserializer as _},
+};
 use serde_json::{Map, Number, Value};
 
 use super::client::{ClientIdentity, MAX_IDENTITY_SIZE, Token};
@@ -39,7 +32,7 @@ pub(crate) struct JwtValidator {
     keys: Vec<VerificationKey>,
     issuer: String,
     audiences: Vec<String>,
-    algorithms: Vec<Algorithm>,
+    algorithms: Vec<TokenAlgorithm>,
     leeway: Duration,
     scopes_claim: String,
     /// The claims that are passed on to modules, or `None` for all of them.
@@ -54,8 +47,36 @@ type ValidToken = (ValidityPeriod, Arc<ClientIdentity>);
 struct VerificationKey {
     id: Option<String>,
     /// Algorithms that this key can be used with.
-    algorithms: Vec<Algorithm>,
-    key: DecodingKey,
+    algorithms: Vec<TokenAlgorithm>,
+    key: PublicKey,
+}
+
+enum PublicKey {
+    Rsa {
+        modulus: Vec<u8>,
+        exponent: Vec<u8>,
+    },
+    /// An encoded point on an elliptic curve.
+    Point(Vec<u8>),
+}
+
+#[derive(Deserialize)]
+struct JwkSet {
+    keys: Vec<Jwk>,
+}
+
+/// The members of a JSON Web Key that are relevant to verification (RFC 7518, section 6, and RFC 8037).
+#[derive(Deserialize)]
+struct Jwk {
+    kty: String,
+    kid: Option<String>,
+    alg: Option<String>,
+    r#use: Option<String>,
+    crv: Option<String>,
+    x: Option<String>,
+    y: Option<String>,
+    n: Option<String>,
+    e: Option<String>,
 }
 
 /// The validity period of a token, in seconds since the Unix epoch.
@@ -112,8 +133,8 @@ pub(crate) enum KeySetError {
     TooManyKeys(usize),
     #[error("JWK Set contains no signing key for any of the allowed algorithms ({})", .algorithms.join(", "))]
     NoUsableKey { algorithms: Vec<String> },
-    #[error("invalid key {} in JWK Set: {error}", .id.as_deref().unwrap_or("without a `kid`"))]
-    InvalidKey { id: Option<String>, error: jsonwebtoken::errors::Error },
+    #[error("invalid key {} in JWK Set: `{member}` is missing or is not valid base64url", .id.as_deref().unwrap_or("without a `kid`"))]
+    InvalidKey { id: Option<String>, member: &'static str },
 }
 
 #[derive(Debug, Deserialize)]
@@ -136,8 +157,7 @@ enum Audience {
 /// The JWT header fields that are relevant to validation.
 #[derive(Debug, Deserialize)]
 struct Header {
-    #[serde(deserialize_with = "algorithm")]
-    alg: Algorithm,
+    alg: String,
     kid: Option<String>,
     /// Critical extensions. We don't support any, so a token that has this field is rejected.
     crit: Option<Value>,
@@ -147,16 +167,20 @@ impl Header {
     /// Parses the header from the signed portion of a token (`header.payload`).
     fn of(message: &str) -> Result<Self, JwtError> {
         let (header, _) = message.split_once('.').ok_or(JwtError::Malformed)?;
-        let header = BASE64URL_NOPAD.decode(header.as_bytes()).map_err(|_| JwtError::Malformed)?;
-        let header: Self = serde_json::from_slice(&header).map_err(|_| JwtError::Malformed)?;
+        let header: Self = decode_json(header).ok_or(JwtError::Malformed)?;
         if header.crit.is_some() { Err(JwtError::Malformed) } else { Ok(header) }
     }
 }
 
-/// Deserializes an algorithm name, accepting `Ed25519` as an alias for `EdDSA` (RFC 9864).
-fn algorithm<'de, D: Deserializer<'de>>(name: D) -> Result<Algorithm, D::Error> {
-    let name = String::deserialize(name)?;
-    if name == "Ed25519" { Ok(Algorithm::EdDSA) } else { name.parse().map_err(D::Error::custom) }
+/// Decodes the header or the payload of a token.
+fn decode_json<T: DeserializeOwned>(part: &str) -> Option<T> {
+    serde_json::from_slice(&BASE64URL_NOPAD.decode(part.as_bytes()).ok()?).ok()
+}
+
+/// Parses an algorithm name. Returns `None` if the algorithm is not supported.
+fn parse_algorithm(name: &str) -> Option<TokenAlgorithm> {
+    let parsed: Result<_, serde::de::value::Error> = TokenAlgorithm::deserialize(name.into_deserializer());
+    parsed.ok()
 }
 
 impl fmt::Debug for JwtValidator {
@@ -172,16 +196,11 @@ impl JwtValidator {
     /// # Errors
     /// Returns an error if the set is malformed, is too large, or contains no usable keys.
     pub(crate) fn new(set: &[u8], settings: &JwtSettings) -> Result<Self, KeySetError> {
-        static PROVIDER: Once = Once::new();
-        PROVIDER.call_once(|| {
-            // This only fails if the application has already installed a provider, in which case we use that one.
-            let _ = aws_lc::DEFAULT_PROVIDER.install_default();
-        });
         let set: JwkSet = serde_json::from_slice(set).map_err(KeySetError::Json)?;
         if set.keys.len() > MAX_KEYS {
             return Err(KeySetError::TooManyKeys(set.keys.len()));
         }
-        let algorithms = settings.algorithms.iter().map(|algorithm| to_jwt_algorithm(*algorithm)).collect::<Vec<_>>();
+        let algorithms = settings.algorithms.clone();
         let keys =
             set.keys.iter().filter_map(|jwk| VerificationKey::of(jwk, &algorithms)).collect::<Result<Vec<_>, _>>()?;
         if keys.is_empty() {
@@ -223,20 +242,24 @@ impl JwtValidator {
     /// Returns `true` if a token names a signing key that is not in the set, so that a newer set might validate it.
     pub(crate) fn lacks_key_for(&self, token: &str) -> bool {
         let Ok(header) = Header::of(token) else { return false };
-        self.algorithms.contains(&header.alg) && !self.keys.iter().any(|key| key.fits(&header))
+        let Some(algorithm) = self.allowed_algorithm(&header) else { return false };
+        !self.keys.iter().any(|key| key.fits(&header, algorithm))
+    }
+
+    fn allowed_algorithm(&self, header: &Header) -> Option<TokenAlgorithm> {
+        parse_algorithm(&header.alg).filter(|algorithm| self.algorithms.contains(algorithm))
     }
 
     /// Verifies the signature and all claims except the validity period.
     fn verify(&self, token: &str) -> Result<ValidToken, JwtError> {
         let (message, signature) = token.rsplit_once('.').ok_or(JwtError::Malformed)?;
         let header = Header::of(message)?;
-        if !self.algorithms.contains(&header.alg) {
-            return Err(JwtError::Algorithm);
-        }
-        for key in self.keys.iter().filter(|key| key.fits(&header)).take(MAX_KEYS_TRIED) {
-            if verify(signature, message.as_bytes(), &key.key, header.alg).map_err(|_| JwtError::Malformed)? {
-                // Decoding without verification is safe here, because the signature has just been checked.
-                return self.read(insecure_decode_claims(token).map_err(|_| JwtError::Claims)?);
+        let algorithm = self.allowed_algorithm(&header).ok_or(JwtError::Algorithm)?;
+        let signature = BASE64URL_NOPAD.decode(signature.as_bytes()).map_err(|_| JwtError::Malformed)?;
+        for key in self.keys.iter().filter(|key| key.fits(&header, algorithm)).take(MAX_KEYS_TRIED) {
+            if key.key.verifies(algorithm, message.as_bytes(), &signature) {
+                let (_, payload) = message.split_once('.').ok_or(JwtError::Malformed)?;
+                return self.read(decode_json(payload).ok_or(JwtError::Claims)?);
             }
         }
         Err(JwtError::Signature)
@@ -277,61 +300,79 @@ fn seconds(number: Number) -> Result<f64, JwtError> {
     number.as_f64().filter(|seconds| seconds.is_finite()).ok_or(JwtError::Claims)
 }
 
-fn to_jwt_algorithm(algorithm: TokenAlgorithm) -> Algorithm {
-    match algorithm {
-        TokenAlgorithm::ES256 => Algorithm::ES256,
-        TokenAlgorithm::ES384 => Algorithm::ES384,
-        TokenAlgorithm::EdDSA => Algorithm::EdDSA,
-        TokenAlgorithm::RS256 => Algorithm::RS256,
-        TokenAlgorithm::RS384 => Algorithm::RS384,
-        TokenAlgorithm::RS512 => Algorithm::RS512,
-        TokenAlgorithm::PS256 => Algorithm::PS256,
-        TokenAlgorithm::PS384 => Algorithm::PS384,
-        TokenAlgorithm::PS512 => Algorithm::PS512,
-    }
-}
-
 impl VerificationKey {
     /// Returns `true` if this key is a candidate for verifying a token with the given header.
-    fn fits(&self, header: &Header) -> bool {
+    fn fits(&self, header: &Header, algorithm: TokenAlgorithm) -> bool {
         let is_named = header.kid.is_none() || self.id.is_none() || self.id == header.kid;
-        is_named && self.algorithms.contains(&header.alg)
+        is_named && self.algorithms.contains(&algorithm)
     }
 
     /// Converts a JWK. Returns `None` if it is not a signing key for one of the `accepted` algorithms.
-    fn of(jwk: &Jwk, accepted: &[Algorithm]) -> Option<Result<Self, KeySetError>> {
-        if jwk.common.public_key_use.as_ref().is_some_and(|usage| *usage != PublicKeyUse::Signature) {
+    fn of(jwk: &Jwk, accepted: &[TokenAlgorithm]) -> Option<Result<Self, KeySetError>> {
+        use TokenAlgorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
+
+        if jwk.r#use.as_deref().is_some_and(|usage| usage != "sig") {
             return None;
         }
-        let own = match &jwk.algorithm {
-            AlgorithmParameters::RSA(_) => AlgorithmFamily::Rsa.algorithms(),
-            AlgorithmParameters::EllipticCurve(curve) => match curve.curve {
-                EllipticCurve::P256 => &[Algorithm::ES256][..],
-                EllipticCurve::P384 => &[Algorithm::ES384][..],
-                _ => return None,
-            },
-            AlgorithmParameters::OctetKeyPair(_) => AlgorithmFamily::Ed.algorithms(),
+        let mut algorithms = match (jwk.kty.as_str(), jwk.crv.as_deref()) {
+            ("RSA", _) => vec![RS256, RS384, RS512, PS256, PS384, PS512],
+            ("EC", Some("P-256")) => vec![ES256],
+            ("EC", Some("P-384")) => vec![ES384],
+            ("OKP", Some("Ed25519")) => vec![EdDSA],
             // This also skips symmetric keys, since anyone who can verify with one can also forge tokens.
             _ => return None,
         };
-        // `jsonwebtoken` parses `Ed25519` as an unknown algorithm. We can ignore that, because these keys only support
-        // one algorithm.
-        let is_edwards = matches!(jwk.algorithm, AlgorithmParameters::OctetKeyPair(_));
-        let declared =
-            jwk.common.key_algorithm.filter(|declared| !(is_edwards && *declared == KeyAlgorithm::UNKNOWN_ALGORITHM));
-        let declared = declared.map(|algorithm| format!("{algorithm:?}"));
-        let mut algorithms = own.to_vec();
-        algorithms.retain(|algorithm| {
-            accepted.contains(algorithm)
-                && declared.as_ref().is_none_or(|declared| *declared == format!("{algorithm:?}"))
-        });
+        algorithms.retain(|algorithm| accepted.contains(algorithm));
+        if let Some(declared) = &jwk.alg {
+            algorithms.retain(|algorithm| Some(*algorithm) == parse_algorithm(declared));
+        }
         if algorithms.is_empty() {
             return None;
         }
-        let id = jwk.common.key_id.clone();
-        match DecodingKey::from_jwk(jwk) {
-            Ok(key) => Some(Ok(Self { id, algorithms, key })),
-            Err(error) => Some(Err(KeySetError::InvalidKey { id, error })),
+        Some(PublicKey::of(jwk).map(|key| Self { id: jwk.kid.clone(), algorithms, key }))
+    }
+}
+
+impl PublicKey {
+    fn of(jwk: &Jwk) -> Result<Self, KeySetError> {
+        let decode = |member: &'static str, value: &Option<String>| {
+            let bytes = value.as_ref().and_then(|value| BASE64URL_NOPAD.decode(value.as_bytes()).ok());
+            bytes.ok_or_else(|| KeySetError::InvalidKey { id: jwk.kid.clone(), member })
+        };
+        // Some issuers add a zero byte in front of the modulus (RFC 7518, section 6.3.1.1).
+        let trim = |number: Vec<u8>| number.into_iter().skip_while(|byte| *byte == 0).collect();
+        Ok(match jwk.kty.as_str() {
+            "RSA" => Self::Rsa { modulus: trim(decode("n", &jwk.n)?), exponent: trim(decode("e", &jwk.e)?) },
+            // The byte 4 marks an uncompressed point (SEC 1, section 2.3.3).
+            "EC" => Self::Point([vec![4], decode("x", &jwk.x)?, decode("y", &jwk.y)?].concat()),
+            _ => Self::Point(decode("x", &jwk.x)?),
+        })
+    }
+
+    /// Returns `true` if `signed` is this key's signature of `message`.
+    fn verifies(&self, algorithm: TokenAlgorithm, message: &[u8], signed: &[u8]) -> bool {
+        match self {
+            Self::Rsa { modulus, exponent } => {
+                let parameters = match algorithm {
+                    TokenAlgorithm::RS256 => &signature::RSA_PKCS1_2048_8192_SHA256,
+                    TokenAlgorithm::RS384 => &signature::RSA_PKCS1_2048_8192_SHA384,
+                    TokenAlgorithm::RS512 => &signature::RSA_PKCS1_2048_8192_SHA512,
+                    TokenAlgorithm::PS256 => &signature::RSA_PSS_2048_8192_SHA256,
+                    TokenAlgorithm::PS384 => &signature::RSA_PSS_2048_8192_SHA384,
+                    TokenAlgorithm::PS512 => &signature::RSA_PSS_2048_8192_SHA512,
+                    _ => return false,
+                };
+                RsaPublicKeyComponents { n: modulus, e: exponent }.verify(parameters, message, signed).is_ok()
+            }
+            Self::Point(point) => {
+                let parameters: &'static dyn signature::VerificationAlgorithm = match algorithm {
+                    TokenAlgorithm::ES256 => &signature::ECDSA_P256_SHA256_FIXED,
+                    TokenAlgorithm::ES384 => &signature::ECDSA_P384_SHA384_FIXED,
+                    TokenAlgorithm::EdDSA => &signature::ED25519,
+                    _ => return false,
+                };
+                UnparsedPublicKey::new(parameters, point).verify(message, signed).is_ok()
+            }
         }
     }
 }

@@ -16,13 +16,13 @@ use kube::{
     api::{DeleteParams, ListParams, PostParams, WatchEvent, WatchParams},
     config::{KubeConfigOptions, Kubeconfig},
 };
+use outpost_identity::crypto;
 use outpost_kubernetes_tests::{ApiServer, NAMESPACE};
 use outpost_proto::admin::v1::{ApplyRequest, Cluster, Document};
 use outpost_testkit::{until, within};
 use outpost_tests::processes::{Fleet, START, all_served, node, ready_nodes};
 use serde_json::{Value, json};
 use tokio::{net::UdpSocket, task::JoinSet};
-use tokio_rustls::rustls::crypto::aws_lc_rs;
 
 const FLEET: &str = env!("CARGO_BIN_EXE_kubernetes-node");
 const SEEDS: &str = r#"cluster.seeds=["kubernetes://nodes:cluster"]"#;
@@ -62,7 +62,7 @@ async fn put(slices: &Api<EndpointSlice>, mut slice: EndpointSlice) -> EndpointS
 }
 
 async fn client(kubeconfig: impl AsRef<Path>) -> Client {
-    let _ = aws_lc_rs::default_provider().install_default();
+    crypto::install_default();
     let kubeconfig = Kubeconfig::read_from(kubeconfig).unwrap();
     let config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await.unwrap();
     Client::try_from(config).unwrap()

@@ -28,8 +28,8 @@ use kube::{
     core::Status,
     runtime::watcher::{self, Event, watcher},
 };
+use outpost_identity::crypto;
 use tokio::time::{sleep, timeout};
-use tokio_rustls::rustls::crypto::aws_lc_rs;
 use tracing::{Dispatch, instrument::WithSubscriber as _};
 
 use super::{REFRESH_INTERVAL, RETRY_INTERVAL, ResolvedSeeds};
@@ -127,9 +127,8 @@ pub(crate) enum KubeClientError {
 
 /// Creates a Kubernetes client from `KUBECONFIG`, `~/.kube/config`, or the pod's service account.
 pub(crate) async fn connect() -> Result<Client, KubeClientError> {
-    // kube uses the process-wide default crypto provider, which rustls cannot pick automatically when several are
-    // compiled in. An error only means that a default is already installed.
-    let _ = aws_lc_rs::default_provider().install_default();
+    // kube only uses the process-wide default provider.
+    crypto::install_default();
     let mut config = Config::infer().await.map_err(|error| KubeClientError::Config(Box::new(error)))?;
     config.connect_timeout = Some(CONNECT_TIMEOUT);
     Client::try_from(config).map_err(|error| KubeClientError::Client(Box::new(error)))

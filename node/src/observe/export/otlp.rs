@@ -74,6 +74,10 @@ impl OtelEnv<'_> {
     }
 
     fn tls(self) -> Result<ClientTlsConfig, ExportError> {
+        // tonic cannot be given a provider. It uses the process-wide default if there is one, and ring otherwise.
+        if cfg!(feature = "aws-lc") {
+            outpost_identity::crypto::install_default();
+        }
         // The exporter has no root certificates by default, so fall back to the system's.
         let tls = match self.file("CERTIFICATE")? {
             Some(authority) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority)),

@@ -1,4 +1,8 @@
-use jsonwebtoken::{EncodingKey, Header, encode};
+use ring::{
+    hmac,
+    rand::SystemRandom,
+    signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _},
+};
 use serde_json::json;
 
 use super::*;
@@ -6,26 +10,33 @@ use crate::config::HumanDuration;
 
 /// A token issuer for tests.
 pub(in crate::security) struct Issuer {
-    key: EncodingKey,
+    key: EcdsaKeyPair,
     id: &'static str,
 }
 
 impl Issuer {
     pub(in crate::security) fn new(id: &'static str) -> Self {
-        let key = rcgen::KeyPair::generate().unwrap().serialize_der();
-        Self { key: EncodingKey::from_ec_der(&key), id }
+        let random = SystemRandom::new();
+        let pkcs8 = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &random).unwrap();
+        let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, pkcs8.as_ref(), &random).unwrap();
+        Self { key, id }
     }
 
     pub(in crate::security) fn jwk(&self) -> Value {
-        let mut jwk = Jwk::from_encoding_key(&self.key, Algorithm::ES256).unwrap();
-        jwk.common.key_id = Some(self.id.to_owned());
-        serde_json::to_value(jwk).unwrap()
+        let (x, y) = self.key.public_key().as_ref()[1..].split_at(32);
+        let [x, y] = [x, y].map(|coordinate| BASE64URL_NOPAD.encode(coordinate));
+        json!({ "kty": "EC", "crv": "P-256", "alg": "ES256", "kid": self.id, "x": x, "y": y })
     }
 
     pub(in crate::security) fn token(&self, claims: &Value) -> String {
-        let header = Header { kid: Some(self.id.to_owned()), ..Header::new(Algorithm::ES256) };
-        encode(&header, claims, &self.key).unwrap()
+        let header = json!({ "alg": "ES256", "kid": self.id });
+        signed(&header, claims, |message| self.key.sign(&SystemRandom::new(), message).unwrap())
     }
+}
+
+fn signed<S: AsRef<[u8]>>(header: &Value, claims: &Value, sign: impl FnOnce(&[u8]) -> S) -> String {
+    let message = [header, claims].map(|part| BASE64URL_NOPAD.encode(part.to_string().as_bytes())).join(".");
+    format!("{message}.{}", BASE64URL_NOPAD.encode(sign(message.as_bytes()).as_ref()))
 }
 
 pub(in crate::security) fn settings() -> JwtSettings {
@@ -147,15 +158,14 @@ fn token_does_not_choose_its_signature_algorithm() {
     let tokens = JwtValidator::new(&set(std::slice::from_ref(&jwk)), &settings()).unwrap();
     // Algorithm confusion attack: use the public key as an HMAC secret (RFC 8725, section 2.1).
     let public = jwk["x"].as_str().unwrap();
-    let hmac = |algorithm| {
-        let header = Header { kid: Some("1".to_owned()), ..Header::new(algorithm) };
-        encode(&header, &claims(&json!({})), &EncodingKey::from_secret(public.as_bytes()).unwrap()).unwrap()
-    };
-    assert_eq!(tokens.check(&hmac(Algorithm::HS256), NOW), Err(JwtError::Algorithm));
-    // The header is `{"alg":"none"}`, which is not a recognized algorithm.
+    let key = hmac::Key::new(hmac::HMAC_SHA256, public.as_bytes());
+    let forged =
+        signed(&json!({ "alg": "HS256", "kid": "1" }), &claims(&json!({})), |message| hmac::sign(&key, message));
+    assert_eq!(tokens.check(&forged, NOW), Err(JwtError::Algorithm));
+    // The header is `{"alg":"none"}`.
     let (_, rest) =
         issuer.token(&claims(&json!({}))).split_once('.').map(|(a, b)| (a.to_owned(), b.to_owned())).unwrap();
-    assert_eq!(tokens.check(&format!("eyJhbGciOiJub25lIn0.{rest}"), NOW), Err(JwtError::Malformed));
+    assert_eq!(tokens.check(&format!("eyJhbGciOiJub25lIn0.{rest}"), NOW), Err(JwtError::Algorithm));
     // The algorithm is allowed, but not for this key.
     assert_eq!(tokens.check(&format!("eyJhbGciOiJSUzI1NiJ9.{rest}"), NOW), Err(JwtError::Signature));
     for garbage in ["", ".", "..", "a.b.c", "a.b.c.d", "\u{1f980}"] {
@@ -166,17 +176,29 @@ fn token_does_not_choose_its_signature_algorithm() {
 /// The `jose` npm package uses the RFC 9864 algorithm name.
 #[test]
 fn ed25519_is_an_alias_for_eddsa() {
-    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
-    let signing = EncodingKey::from_ed_der(&key.serialize_der());
-    let mut jwk = json!({ "kty": "OKP", "crv": "Ed25519", "x": BASE64URL_NOPAD.encode(key.public_key_raw()) });
+    let key = Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap();
+    let mut jwk = json!({ "kty": "OKP", "crv": "Ed25519", "x": BASE64URL_NOPAD.encode(key.public_key().as_ref()) });
     let settings = JwtSettings { algorithms: vec![TokenAlgorithm::EdDSA], ..settings() };
     for name in ["EdDSA", "Ed25519"] {
         jwk["alg"] = json!(name);
         let tokens = JwtValidator::new(&set(std::slice::from_ref(&jwk)), &settings).unwrap();
-        let part = |part: &Value| BASE64URL_NOPAD.encode(part.to_string().as_bytes());
-        let message = format!("{}.{}", part(&json!({ "alg": name })), part(&claims(&json!({}))));
-        let signature = jsonwebtoken::crypto::sign(message.as_bytes(), &signing, Algorithm::EdDSA).unwrap();
-        assert!(tokens.check(&format!("{message}.{signature}"), NOW).is_ok(), "{name}");
+        let token = signed(&json!({ "alg": name }), &claims(&json!({})), |message| key.sign(message));
+        assert!(tokens.check(&token, NOW).is_ok(), "{name}");
+    }
+}
+
+/// The keys and tokens are from PyJWT. The RSA modulus has a leading zero byte.
+#[test]
+fn every_algorithm_verifies_tokens_of_another_library() {
+    let file = include_str!("samples.json");
+    let samples: Value = serde_json::from_str(file).unwrap();
+    for (name, token) in samples["tokens"].as_object().unwrap() {
+        let settings = JwtSettings { algorithms: vec![parse_algorithm(name).unwrap()], ..settings() };
+        let tokens = JwtValidator::new(file.as_bytes(), &settings).unwrap();
+        let token = token.as_str().unwrap();
+        assert_eq!(tokens.check(token, NOW).map(drop), Ok(()), "{name}");
+        let (message, signature) = token.rsplit_once('.').unwrap();
+        assert_eq!(tokens.check(&format!("{message}A.{signature}"), NOW), Err(JwtError::Signature), "{name}");
     }
 }
 
@@ -194,6 +216,7 @@ fn jwk_set_without_a_usable_key_is_rejected() {
     assert!(fault(&changed("use", json!("enc"))).contains("no signing key"));
     assert!(fault(&changed("alg", json!("ES384"))).contains("no signing key"));
     assert!(fault(&set(&[json!({ "kty": "oct", "k": "c2VjcmV0", "alg": "HS256" })])).contains("no signing key"));
+    assert!(fault(&changed("y", json!("?"))).contains("invalid key 1 in JWK Set: `y`"));
     assert!(fault(&set(&vec![jwk.clone(); 65])).contains("exceeds the limit of 64"));
     assert!(JwtValidator::new(&changed("use", json!("sig")), &settings()).is_ok());
 }

@@ -5,10 +5,13 @@ use std::{
     sync::Arc,
 };
 
-use outpost_identity::postgres::{PostgresVerifier, Verification};
+use outpost_identity::{
+    crypto,
+    postgres::{PostgresVerifier, Verification},
+};
 use tokio_rustls::rustls::{
     self, ClientConfig, InconsistentKeys,
-    crypto::{CryptoProvider, aws_lc_rs},
+    crypto::CryptoProvider,
     pki_types::{
         CertificateDer, PrivateKeyDer,
         pem::{self, PemObject as _},
@@ -94,7 +97,7 @@ impl TlsSettings {
         if !self.disables_tls12 {
             versions.push(&TLS12);
         }
-        let provider = Arc::new(aws_lc_rs::default_provider());
+        let provider = crypto::provider();
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&versions)?
             .dangerous()
