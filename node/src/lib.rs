@@ -102,7 +102,7 @@
 //! | `axum` | Lets axum handlers return [`web::Error`], and enables `web::sse` | Yes |
 //! | `sqlite` | Enables storing durable state in SQLite | Yes |
 //! | `postgres` | Enables storing durable state in PostgreSQL | Yes |
-//! | `otlp` | Enables exporting traces to an OpenTelemetry collector | Yes |
+//! | `otlp` | Enables exporting traces to an OpenTelemetry collector | No |
 //! | `aws-lc` | Uses AWS-LC instead of ring, which adds post-quantum key exchange to TLS | No |
 //! | `kubernetes` | Enables node discovery using EndpointSlices, and pools that scale a Deployment | No |
 //! | `kubernetes-client` | Like `kubernetes`, but lets the application select the `k8s-openapi` version | No |
