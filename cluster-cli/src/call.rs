@@ -8,7 +8,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use comfy_table::{Table, presets};
 use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream},
@@ -35,6 +34,7 @@ use crate::{
     output::{self, Output},
     reflect::Reflection,
     status::{ServerError, printable},
+    text::table,
     tunnel::Tunnel,
 };
 
@@ -348,8 +348,7 @@ async fn list(
     output: CallOutput,
     out: &mut Output,
 ) -> Result<(), CliError> {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_header(["METHOD", "REQUEST", "RESPONSE"]);
+    let mut rows = Vec::new();
     for service in services {
         match reflection.service(service).await {
             Ok(service) => {
@@ -357,7 +356,7 @@ async fn list(
                     if output == CallOutput::Json {
                         out.print(&as_json(&method).to_string()).await?;
                     }
-                    table.add_row([path(&method), request_type(&method), response_type(&method)]);
+                    rows.push([path(&method), request_type(&method), response_type(&method)]);
                 }
             }
             // One invalid descriptor shouldn't prevent the other services from being listed.
@@ -369,7 +368,7 @@ async fn list(
     }
     match output {
         CallOutput::Json => Ok(()),
-        CallOutput::Pretty => out.print(&table.trim_fmt()).await,
+        CallOutput::Pretty => out.print(table(["METHOD", "REQUEST", "RESPONSE"], rows).trim_end()).await,
     }
 }
 

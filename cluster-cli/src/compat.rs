@@ -7,7 +7,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use comfy_table::{Table, presets};
 use outpost_proto::{compat, descriptors};
 use prost_reflect::ServiceDescriptor;
 use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver, IncludeFileResolver};
@@ -21,6 +20,7 @@ use crate::{
     error::{CliError, version::CompatError},
     output::Output,
     reflect::Reflection,
+    text::table,
 };
 
 pub(crate) async fn run(args: &CompatArgs, out: &mut Output) -> Result<(), CliError> {
@@ -51,13 +51,8 @@ pub(crate) async fn run(args: &CompatArgs, out: &mut Output) -> Result<(), CliEr
             out.print(&format!("compatible: compared {} services\n", old.services.len())).await?;
         }
         DataOutput::Table => {
-            let mut table = Table::new();
-            table.load_style(presets::NOTHING);
-            table.set_header(["ITEM", "RULE", "PROBLEM"]);
-            for found in &found {
-                table.add_row([found.what.clone(), found.rule.to_string(), found.problem.clone()]);
-            }
-            out.print(&format!("{}\n", table.trim_fmt())).await?;
+            let rows = found.iter().map(|found| [found.what.clone(), found.rule.to_string(), found.problem.clone()]);
+            out.print(&table(["ITEM", "RULE", "PROBLEM"], rows)).await?;
         }
     }
     match found.len() {

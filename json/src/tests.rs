@@ -106,6 +106,9 @@ fn errors_include_field_path() {
         {"tags":[null]} => field `tags[0]`
         {"cover":"!"} => field `cover`: invalid value `!`, expected base64
         {"time":"2016-12-31T23:59:60Z"} => field `time`
+        {"time":"2016-12-31T23:59:59"} => field `time`
+        {"time":"2016-12-31 23:59:59Z"} => field `time`
+        {"time":"2016-02-30T23:59:59Z"} => field `time`
         {"time":"2016-12-31T23:59:59.0000000001Z"} => field `time`
         {"duration":"0.0000000001s"} => field `duration`
         {"mask":"in_print"} => field `mask`

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use chrono::{DateTime, SecondsFormat};
+use prost_types::Timestamp;
 
 /// The fields of a `Timestamp` or a `Duration`.
 #[derive(Debug, Clone, Copy)]
@@ -18,21 +18,29 @@ const MAX_DURATION_SECS: u64 = 315_576_000_000;
 const NANOS_PER_SECOND: u32 = 1_000_000_000;
 
 pub(crate) fn read_timestamp(text: &str) -> Option<SecondsAndNanos> {
-    // Protobuf is stricter than RFC 3339, which also allows lowercase letters, a space separator, leap seconds and
-    // arbitrary precision.
-    let digits = text.split_once('.').map_or(0, |(_, rest)| rest.bytes().take_while(u8::is_ascii_digit).count());
-    let is_plain = digits <= 9 && text.is_ascii() && !text.contains(['t', 'z', ' ']);
-    let time = DateTime::parse_from_rfc3339(text).ok().filter(|_| is_plain)?;
-    let seconds = time.timestamp();
-    let nanos = time.timestamp_subsec_nanos();
-    (TIMESTAMP_RANGE.contains(&seconds) && nanos < NANOS_PER_SECOND)
-        .then_some(SecondsAndNanos { seconds, nanos: nanos.cast_signed() })
+    // The JSON mapping is stricter than prost's parser, which also allows lowercase letters, a space separator, leap
+    // seconds, arbitrary precision, and a missing time or offset.
+    let (date_time, rest) = text.split_at_checked(19)?;
+    let offset = rest.strip_prefix('.').map_or(rest, |rest| rest.trim_start_matches(|it: char| it.is_ascii_digit()));
+    let is_valid = has_shape(date_time, "0000-00-00T00:00:00")
+        && !date_time.ends_with("60")
+        && matches!(rest.len() - offset.len(), 0 | 2..=10)
+        && ["Z", "+00:00", "-00:00"].iter().any(|shape| has_shape(offset, shape));
+    if !is_valid {
+        return None;
+    }
+    let Timestamp { seconds, nanos } = text.parse().ok()?;
+    TIMESTAMP_RANGE.contains(&seconds).then_some(SecondsAndNanos { seconds, nanos })
+}
+
+/// Returns `true` if `text` equals `shape`, in which `0` stands for any digit.
+fn has_shape(text: &str, shape: &str) -> bool {
+    text.bytes().map(|byte| if byte.is_ascii_digit() { b'0' } else { byte }).eq(shape.bytes())
 }
 
 pub(crate) fn write_timestamp(SecondsAndNanos { seconds, nanos }: SecondsAndNanos) -> Option<String> {
-    let nanos =
-        u32::try_from(nanos).ok().filter(|nanos| *nanos < NANOS_PER_SECOND && TIMESTAMP_RANGE.contains(&seconds))?;
-    Some(DateTime::from_timestamp(seconds, nanos)?.to_rfc3339_opts(SecondsFormat::AutoSi, true))
+    let is_valid = TIMESTAMP_RANGE.contains(&seconds) && (0..NANOS_PER_SECOND.cast_signed()).contains(&nanos);
+    is_valid.then(|| Timestamp { seconds, nanos }.to_string())
 }
 
 pub(crate) fn read_duration(text: &str) -> Option<SecondsAndNanos> {

@@ -2,20 +2,19 @@
 
 use std::fmt::Write as _;
 
-use comfy_table::{Table, presets};
-
-use crate::admin::v1::{Cycle, Module};
+use crate::{
+    admin::v1::{Cycle, Module},
+    text::align,
+};
 
 /// Renders a table with one row per module, followed by a note for each dependency cycle.
 pub fn table(modules: &[Module], cycles: &[Cycle]) -> String {
     let running = modules.iter().any(|module| module.state != "declared");
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING);
     let mut header = vec!["MODULE", "SERVICES", "PUBLIC", "CALLS"];
     if running {
         header.extend(["STATE", "PANICS"]);
     }
-    table.set_header(header);
+    let mut rows: Vec<Vec<String>> = vec![header.into_iter().map(str::to_owned).collect()];
     for module in modules {
         let calls = match module.dependencies.as_slice() {
             [] => "-".to_owned(),
@@ -27,10 +26,9 @@ pub fn table(modules: &[Module], cycles: &[Cycle]) -> String {
         if running {
             row.extend([module.state.clone(), module.panics.to_string()]);
         }
-        table.add_row(row);
+        rows.push(row);
     }
-    let mut text = table.trim_fmt();
-    text.push('\n');
+    let mut text = align(&rows);
     for cycle in cycles {
         let _ = writeln!(text, "\nnote: found a dependency cycle: {}", cycle.modules.join(" -> "));
     }

@@ -1,6 +1,6 @@
 //! Helpers for formatting lists, tables, numbers and errors in human-readable output.
 
-use comfy_table::{Table, presets};
+use unicode_width::UnicodeWidthStr as _;
 
 use crate::id::ModuleName;
 
@@ -37,13 +37,31 @@ pub fn names<'a>(modules: impl IntoIterator<Item = &'a ModuleName>) -> String {
 
 /// Formats a table without borders, so that it is easy to process with other tools.
 pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_header(header);
+    let rows = std::iter::once(header.map(str::to_owned)).chain(rows);
+    align(&rows.map(Vec::from).collect::<Vec<_>>())
+}
+
+/// Aligns rows of equal length in columns. A cell can have several lines.
+pub(crate) fn align(rows: &[Vec<String>]) -> String {
+    let mut widths = vec![0; rows.first().map_or(0, Vec::len)];
     for row in rows {
-        table.add_row(row);
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = cell.lines().map(|line| line.width()).fold(*width, usize::max);
+        }
     }
-    let mut text = table.trim_fmt();
-    text.push('\n');
+    let mut text = String::new();
+    for row in rows {
+        let height = row.iter().map(|cell| cell.lines().count()).fold(1, usize::max);
+        for index in 0..height {
+            let mut line = String::new();
+            for (width, cell) in widths.iter().zip(row) {
+                let part = cell.lines().nth(index).unwrap_or_default();
+                line += &format!(" {part}{} ", " ".repeat(width - part.width()));
+            }
+            text += line.trim_end();
+            text.push('\n');
+        }
+    }
     text
 }
 
