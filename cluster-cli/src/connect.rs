@@ -195,7 +195,7 @@ impl AdminTarget {
             )));
         }
         // An explicit --node may belong to a different cluster than the context's ingress.
-        let ingress = context.and_then(|context| context.ingress.as_deref()).filter(|_| args.node.is_none());
+        let ingress = if args.node.is_none() { context.and_then(|context| context.ingress.as_deref()) } else { None };
         let ingress =
             ingress.map(node_address).transpose().map_err(|error| CliError::InvalidInput(error.to_string()))?;
         Ok(Self { address, ingress, tls, bearer: BearerToken::of(token.as_ref()), tunnel })

@@ -126,10 +126,10 @@ impl DependencySource {
         let root = checkout.or(own.parent()).unwrap_or(own);
         let is_checkout = CRATES.iter().all(|dir| root.join(dir).join("Cargo.toml").is_file());
         let path = fs::canonicalize(root).ok().and_then(|root| root.into_os_string().into_string().ok());
-        match path.filter(|_| is_checkout) {
-            Some(path) => Ok(Self::Checkout(path)),
-            None if checkout.is_none() && IS_PUBLISHED => Ok(Self::Registry),
-            None => Err(NewProjectError::NoCheckout(root.to_owned())),
+        match path {
+            Some(path) if is_checkout => Ok(Self::Checkout(path)),
+            _ if checkout.is_none() && IS_PUBLISHED => Ok(Self::Registry),
+            _ => Err(NewProjectError::NoCheckout(root.to_owned())),
         }
     }
 

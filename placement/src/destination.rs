@@ -109,13 +109,10 @@ pub fn destination<P: Peer>(from: &RoutingContext<'_, P>, to: &RoutedModule<'_>)
     if let Some(address) = to.assignment.and_then(Assignment::address) {
         return Destination::External(address.clone());
     }
-    let Some(assignment) = to.assignment.filter(|_| to.own != LocalState::NoCode) else {
-        return if to.own == LocalState::NoCode {
-            configured(to)
-        } else {
-            unavailable("the module has not been placed yet")
-        };
-    };
+    if to.own == LocalState::NoCode {
+        return configured(to);
+    }
+    let Some(assignment) = to.assignment else { return unavailable("the module has not been placed yet") };
     let epoch = assignment.epoch;
     match &assignment.hosting {
         Hosting::Exclusive { owner, from: source, .. } => {

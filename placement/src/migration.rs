@@ -266,7 +266,7 @@ impl MigrationCore {
         let mut commands = Vec::new();
         // Hundreds of modules can emit events at the same time. Since modules are independent, we only need to
         // reconcile the affected one unless the log has advanced.
-        let only = event.module().filter(|_| self.reconciled_index == state.index).cloned();
+        let only = if self.reconciled_index == state.index { event.module().cloned() } else { None };
         match event {
             MoveEvent::Divided { module, id, move_id, shards } => {
                 if let Some(instance) = self.instance(&module, id).filter(|instance| !instance.release_denied(move_id))

@@ -400,7 +400,10 @@ pub fn successors(
     let context = SchedulingContext::of(&info);
     let targets = Targets::find(&context);
     let successor = |name: &ModuleName| {
-        let mut nodes = targets.of(name).filter(|_| !targets.is_unplaceable(name));
+        if targets.is_unplaceable(name) {
+            return None;
+        }
+        let mut nodes = targets.of(name);
         Some((name.clone(), nodes.find_map(|node| info.incarnation(node).filter(|it| info.runs(it)))?))
     };
     info.assignments.keys().filter(|name| name.module() == module.as_str()).filter_map(successor).collect()

@@ -260,9 +260,9 @@ impl Spec {
             kind,
             // Check `discard_state` again here, because the module may have become stateful in a version deployed after
             // the document was validated.
-            external: self.external(module).filter(|_| own.discard_state || !has_one_owner).cloned(),
+            external: if own.discard_state || !has_one_owner { self.external(module).cloned() } else { None },
             require: require.cloned().unwrap_or_default(),
-            spread: spread.filter(|_| kind != HostingKind::Exclusive).cloned(),
+            spread: if kind == HostingKind::Exclusive { None } else { spread.cloned() },
             with: others(with),
             apart: others(apart),
             pin,

@@ -104,7 +104,9 @@ impl Builder {
             sleep(POLL_INTERVAL).await;
             let now = self.stamps();
             let changed = now.keys().chain(self.seen.keys()).find(|file| now.get(*file) != self.seen.get(*file));
-            if let Some(file) = changed.filter(|_| now == before) {
+            if now == before
+                && let Some(file) = changed
+            {
                 return file.clone();
             }
             before = now;

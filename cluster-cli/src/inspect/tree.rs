@@ -105,7 +105,8 @@ fn module(module: &SupervisedModule, history: bool) -> TreeEntry {
     });
     let present = module.problems.iter().filter(|problem| problem.shards > 0);
     let problems: Vec<String> = present.map(|problem| format!("{}: {}", problem.kind, problem.text)).collect();
-    let incidents = module.history.iter().filter(|_| history).map(|it| format!("{} {}", time(it.at_ms), it.text));
+    let incidents = if history { module.history.as_slice() } else { &[] };
+    let incidents = incidents.iter().map(|it| format!("{} {}", time(it.at_ms), it.text));
     TreeEntry {
         name: module.name.clone(),
         attributes: [module.state.clone()].into_iter().chain(counted(counts)).chain(module.budget.clone()).collect(),

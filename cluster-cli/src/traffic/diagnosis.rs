@@ -80,12 +80,11 @@ pub(crate) fn explain(module: &str, profile: &LatencyProfile, rates: &TrafficRat
         if let Some(cpu) = rates.cpu.get(node).filter(|cpu| **cpu > BUSY_CPU) {
             causes.push(format!("{node} is busy ({:.0}% CPU).", cpu * 100.0));
         }
-        causes.extend(
-            it.stalls
-                .iter()
-                .filter(|_| rates.stalled.contains(module))
-                .map(|it| format!("{} blocked a thread on {node} for up to {} ms.", it.source, it.longest_ms)),
-        );
+        if rates.stalled.contains(module) {
+            for stall in &it.stalls {
+                causes.push(format!("{} blocked a thread on {node} for up to {} ms.", stall.source, stall.longest_ms));
+            }
+        }
     }
     let longest = |of_callees: bool| {
         let sums = rates.group_by(|flow| {

@@ -32,7 +32,7 @@ impl Peer for FakePeer {
     }
 
     fn label(&self, label: &str) -> Option<&str> {
-        self.zone.as_deref().filter(|_| label == "zone")
+        if label == "zone" { self.zone.as_deref() } else { None }
     }
 
     fn serves(&self, module: &ModuleName) -> bool {

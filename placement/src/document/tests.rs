@@ -564,7 +564,7 @@ prop_compose! {
         (address, discard_state) in (proptest::option::of(text()), any::<bool>()),
         [min, max, idle] in proptest::array::uniform3(proptest::option::of(1_u16..=1000)),
     ) -> Rules {
-        let replicas = replicas.filter(|_| kind != Some(KindName::Exclusive));
+        let replicas = if kind == Some(KindName::Exclusive) { None } else { replicas };
         let pool = crate::PoolSize { min, max, idle: idle.map(|seconds| std::time::Duration::from_secs(seconds.into())) };
         Rules { kind, replicas, require, spread, with, apart, pin, address, discard_state, pool, ..Rules::default() }
     }

@@ -259,14 +259,11 @@ impl<'a> SchedulingContext<'a> {
         let failed = info.failed.get(module).map(|error| FilterReason::Failed(error));
         // A cordon only blocks new modules, so it does not apply to a module that the node already hosts.
         let cordoned = (info.cordoned && !present).then_some(FilterReason::Cordoned);
-        let unfit = info
-            .unfit
-            .get(module.module())
-            .filter(|_| !(present && self.keeps(module, node)))
-            .map(|problem| FilterReason::Unfit(problem));
+        let is_hosted = present && self.keeps(module, node);
+        let unfit = if is_hosted { None } else { info.unfit.get(module.module()) };
+        let unfit = unfit.map(|problem| FilterReason::Unfit(problem));
         let is_in_store =
             self.assignment(module).is_some_and(|assignment| assignment.state_location == Some(StateLocation::Store));
-        let is_hosted = present && self.keeps(module, node);
         let store = info.store_unavailable_reason(module, is_in_store, is_hosted).map(FilterReason::Store);
         self.violated_rule(module, node, info)
             .or(info.condition.filter_reason())
@@ -357,8 +354,10 @@ impl<'a> SchedulingContext<'a> {
         let (owner, active, moving) = match &assignment.hosting {
             Hosting::Exclusive { owner, active, moving, .. } => (owner, *active, moving.as_ref()),
             Hosting::Replicated { hosts } | Hosting::Pool { hosts } => {
-                let sole_host = assignment.sole_host.as_ref().filter(|_| self.exclusive(module));
-                return sole_host.map_or(CurrentLocation::Replicas(hosts), CurrentLocation::Movable);
+                return match &assignment.sole_host {
+                    Some(sole_host) if self.exclusive(module) => CurrentLocation::Movable(sole_host),
+                    _ => CurrentLocation::Replicas(hosts),
+                };
             }
             Hosting::External { returns_to, .. } => {
                 return returns_to.as_ref().map_or(CurrentLocation::Unplaced, CurrentLocation::Movable);
@@ -460,8 +459,11 @@ fn adjust_rules(info: &SchedulingInfo<'_>, module: &ModuleName, mut rules: Effec
         *hosts = size.clamp(info.reports.wanted.get(module).copied().unwrap_or_default());
     }
     let waits = rules.external.is_some() && rules.kind != HostingKind::External;
+    if !waits {
+        return rules;
+    }
     let count = |hosts: &BTreeSet<NodeId>| hosts.len().max(1) as u16;
-    rules.kind = match info.assignments.get(module).filter(|_| waits).map(|assignment| &assignment.hosting) {
+    rules.kind = match info.assignments.get(module).map(|assignment| &assignment.hosting) {
         Some(Hosting::Exclusive { .. }) => HostingKind::Exclusive,
         Some(Hosting::Replicated { hosts }) => HostingKind::Replicated(ReplicaCount::Exactly(count(hosts))),
         Some(Hosting::Pool { hosts }) => HostingKind::Pool { size: PoolSize::default(), hosts: count(hosts) },

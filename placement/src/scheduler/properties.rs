@@ -73,8 +73,8 @@ prop_compose! {
     ) -> Rules {
         let pin = pin.map(|name| Pin { node: node(name), reason: "a test".into(), expires: None });
         let require = zone.map(|zone| [("zone".to_owned(), zone.to_owned())].into());
-        let with = with.filter(|_| tied);
-        let apart = apart.filter(|_| tied);
+        let with = if tied { with } else { None };
+        let apart = if tied { apart } else { None };
         Rules { kind, replicas, require, spread, with, apart, pin, ..Rules::default() }
     }
 }

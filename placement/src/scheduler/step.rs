@@ -97,7 +97,10 @@ impl StepPlanner<'_, '_> {
 
     /// Returns the target of an exclusive module, or `None` if no node is eligible.
     fn target(&self) -> Option<Incarnation> {
-        let node = self.targets.of(self.module).next().filter(|_| !self.targets.is_unplaceable(self.module))?;
+        if self.targets.is_unplaceable(self.module) {
+            return None;
+        }
+        let node = self.targets.of(self.module).next()?;
         self.context.info.incarnation(node)
     }
 

@@ -118,7 +118,9 @@ impl AssignmentEdit<'_> {
         let mut text = format!("assigned {module} to {}", to.node);
         let state_location = before.state_location.or_else(|| self.state.declaration(module)?.state_location());
         if state_location == Some(StateLocation::Memory) {
-            if let Some(owner) = served.filter(|_| since == epoch) {
+            if since == epoch
+                && let Some(owner) = served
+            {
                 self.record_memory_loss(&owner.node, &mut text);
             } else if let Some(lost) = loss_of_handover(&before, to, class) {
                 self.record_loss(lost, &mut text);

@@ -68,9 +68,12 @@ impl State {
             let shards = abbreviate(group.iter().map(|(shard, ..)| shard.as_str()));
             let (first, reason, event) = group.swap_remove(0);
             // Keep the original events for a single shard, for splits, and for events that have no node.
-            let Some(node) = node.filter(|_| !group.is_empty() && kind != "split") else {
-                events.extend(group.into_iter().map(|(.., event)| event).chain([event]));
-                continue;
+            let node = match node {
+                Some(node) if !group.is_empty() && kind != "split" => node,
+                _ => {
+                    events.extend(group.into_iter().map(|(.., event)| event).chain([event]));
+                    continue;
+                }
             };
             let mut text = match &*kind {
                 "assigned" => format!("assigned {shards} to {node}"),
@@ -88,6 +91,9 @@ impl State {
             }
             events.push(EventDraft { kind, module: ModuleName::parse(module).ok(), node: Some(node), text });
         }
-        rejection.filter(|_| events.is_empty()).map_or(Ok(events), Err)
+        match rejection {
+            Some(rejection) if events.is_empty() => Err(rejection),
+            _ => Ok(events),
+        }
     }
 }

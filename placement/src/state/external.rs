@@ -20,7 +20,9 @@ impl AssignmentEdit<'_> {
             "routing calls for {module} to {}",
             address.map_or("the address in each node's settings", String::as_str)
         );
-        if let Some(owner) = self.assignment.served().filter(|_| self.state.class(module).is_some()).cloned() {
+        if self.state.class(module).is_some()
+            && let Some(owner) = self.assignment.served().cloned()
+        {
             self.record_memory_loss(&owner.node, &mut text);
         }
         self.assignment.epoch = self.state.next_epoch(&self.assignment);

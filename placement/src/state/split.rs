@@ -135,8 +135,8 @@ impl State {
     pub(super) fn check_shard_keys(&self, record: &Node) -> Result<(), Rejection> {
         for module in self.shards.keys.keys() {
             let splits = self.assignments.get(module).and_then(Assignment::moving).is_some_and(|it| it.split.is_some());
-            if let Some(declared) =
-                record.modules.get(module).filter(|_| splits || self.shards.is_split(module.as_str()))
+            if (splits || self.shards.is_split(module.as_str()))
+                && let Some(declared) = record.modules.get(module)
                 && let Some(problem) = self.shards.conflict(module, declared.sharding.as_ref())
             {
                 return Err(Rejection::ShardKeyMismatch { module: module.clone(), problem });
