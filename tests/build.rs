@@ -3,6 +3,7 @@
 fn main() -> Result<(), outpost_build::Error> {
     builder().compile(&["proto/kinds/v1/kinds.proto"])?;
     builder().compile(&["proto/keyed/v1/keyed.proto"])?;
+    builder().compile(&["proto/closures/v1/closures.proto"])?;
     builder().compile(&["proto/inventory/v1/inventory.proto"])?;
     builder().compile(&["proto/cards/v1/cards.proto"])?;
     builder().compile(&["proto/post/v1/post.proto"])?;

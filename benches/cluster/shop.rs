@@ -7,8 +7,8 @@
 //! clients ─▶ cart, checkout ─▶ catalog, pricing, stock, payment, shipping (one process each)
 //! ```
 //!
-//! The microservices run the same service code as the modules. `cart`, `catalog`, `pricing` and `payment` are plain
-//! tonic servers. Entities need a node, so `stock`, `shipping` and `checkout`, which includes the saga in `orders`, each
+//! The microservices run the same service code as the modules. `cart`, `catalog` and `pricing` are plain tonic servers.
+//! Entities need a node, so `stock`, `payment`, `shipping` and `checkout`, which includes the saga in `orders`, each
 //! run as a standalone node that calls the others as external services.
 //!
 //! The store is held in memory in all deployments so that disk speed doesn't affect the results.
@@ -20,14 +20,14 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, Config, ConfigSources, DurableMap, EntityState, Handle, Module, Node, State, testing::NoServices};
+use outpost::{App, Config, ConfigSources, Handle, Module, State};
 use outpost_proto::admin::v1::{Cluster, ClusterModule, admin_client::AdminClient};
 use outpost_tests::measure::{LoadStats, Process, connect, cpu_of, drive_at, runtime};
 use shop::v1::{
     Address, Card, CartAddRequest, CartHandle, CatalogHandle, PaymentHandle, PlaceOrderRequest, PricingHandle,
     ShippingHandle, StockHandle, cart_client::CartClient, checkout_client::CheckoutClient,
 };
-use tokio::{sync::mpsc, time::sleep};
+use tokio::time::sleep;
 use tonic::{
     body::Body,
     server::NamedService,
@@ -84,19 +84,16 @@ async fn service(name: &str, others: &[&str]) {
             listen(shop::pricing::new(Config::new(Default::default())).await.expect("failed to build service")).await
         }
         "stock" => {
-            let stock = Module::new(name, shop::stock::new).durable().public_methods(["Reserve", "Release"]);
+            let stock = Module::entities(name, shop::stock::new).unsharded().public_methods(["Reserve", "Release"]);
             standalone(vec![stock], &others).await;
         }
         "shipping" => {
-            let shipping = Module::new(name, shop::shipping::new).durable().public_methods(["Quote", "Ship"]);
+            let shipping = Module::entities(name, shop::shipping::new).unsharded().public_methods(["Quote", "Ship"]);
             standalone(vec![shipping], &others).await;
         }
         "payment" => {
-            let (_node, charges) = durable_map().await;
-            listen(
-                shop::payment::new(Config::new(Default::default()), charges).await.expect("failed to build service"),
-            )
-            .await;
+            let payment = Module::entities(name, shop::payment::new).unsharded();
+            standalone(vec![payment.public_methods(["Tokenize", "Charge", "Refund"])], &others).await;
         }
         "cart" => {
             let config = Config::new(Default::default());
@@ -106,7 +103,7 @@ async fn service(name: &str, others: &[&str]) {
                 .await;
         }
         "checkout" => {
-            let orders = Module::new("orders", shop::orders::new).durable().index(shop::orders::BY_USER);
+            let orders = Module::entities("orders", shop::orders::new).unsharded().index(shop::orders::BY_USER);
             let modules = vec![
                 Module::new(name, shop::checkout::new).stateless().public(),
                 orders.depends_on("stock").depends_on("payment").depends_on("shipping"),
@@ -131,24 +128,6 @@ async fn standalone(modules: Vec<Module>, others: &BTreeMap<&str, &str>) {
     }
     let app = modules.into_iter().fold(App::new("service", "1"), App::add);
     served::announce(app.start(&sources).await.expect("failed to start node")).await;
-}
-
-/// Creates a durable map for a microservice, along with the node that backs it. Requests are not routed through this
-/// node.
-async fn durable_map<T: EntityState>() -> (Node, DurableMap<T>) {
-    let (give, mut take) = mpsc::channel(1);
-    let factory = move |map: DurableMap<T>| {
-        let given = give.try_send(map).map(|()| NoServices).map_err(|_| "the factory was called twice");
-        std::future::ready(given)
-    };
-    let sources = ConfigSources::on_free_ports().set("store.url", IN_MEMORY);
-    let node = App::new("store", "1")
-        .add(Module::new("store", factory).public())
-        .start(&sources)
-        .await
-        .expect("failed to start node");
-    all_served(node.admin_address().expect("the admin API should be enabled"), 1).await;
-    (node, take.recv().await.expect("the factory should have run"))
 }
 
 /// Runs `service` on a plain tonic server.

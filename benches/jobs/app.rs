@@ -4,19 +4,14 @@ mod driver;
 mod orders;
 mod worker;
 
-use outpost::{App, BoxError, Entities, Entity, Module, Shards};
+use outpost::{App, Entity, Module, Shards};
 use tonic::Status;
 
-use crate::v1::{
-    Count, Step,
-    carriers_server::{CarriersServer, KeyedCarriers},
-    stock_server::{KeyedStock, StockServer},
-    wallets_server::{KeyedWallets, WalletsServer},
-};
+use crate::v1::{Count, Step, carriers_server::KeyedCarriers, stock_server::KeyedStock, wallets_server::KeyedWallets};
 
 /// Creates a module whose entities count the steps that were applied to them.
 macro_rules! participant {
-    ($name:literal, $service:ident, $server:ident) => {{
+    ($name:literal, $service:ident) => {{
         struct Counter;
 
         impl $service for Counter {
@@ -32,19 +27,19 @@ macro_rules! participant {
             }
         }
 
-        Module::new($name, async |counters: Entities<u32>| Ok::<_, BoxError>($server::new(counters.serve(Counter))))
+        Module::entities($name, || Counter)
     }};
 }
 
 pub(crate) fn app(shards: u16) -> App {
     let mut app = App::new("jobs", "1");
     for module in [
-        Module::new("orders", orders::new),
-        participant!("stock", KeyedStock, StockServer),
-        participant!("wallets", KeyedWallets, WalletsServer),
-        participant!("carriers", KeyedCarriers, CarriersServer),
+        Module::entities("orders", orders::new),
+        participant!("stock", KeyedStock),
+        participant!("wallets", KeyedWallets),
+        participant!("carriers", KeyedCarriers),
     ] {
-        app = app.add(module.sharded(Shards::new(shards)).durable());
+        app = app.add(module.sharded(Shards::new(shards)));
     }
     app.add(Module::new("worker", worker::new)).add(Module::new("driver", driver::new).public())
 }

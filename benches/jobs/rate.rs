@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, BoxError, Entities, Entity, Module, Outbox, Queue, Rate, Shards};
+use outpost::{App, BoxError, Entity, Module, Outbox, Queue, Rate, Shards};
 use outpost_testkit::{TestCluster, nodes};
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Request, Response, Status};
@@ -21,7 +21,7 @@ use crate::{
     v1::{
         Count, LimitedHandle, SendRequest, SendersHandle,
         limited_server::{Limited, LimitedCall, LimitedServer},
-        senders_server::{KeyedSenders, SendersServer},
+        senders_server::KeyedSenders,
     },
 };
 
@@ -96,17 +96,13 @@ fn peak_per_second(arrivals: &[Instant]) -> u32 {
 }
 
 fn app(receiver: Receiver) -> App {
-    let senders = Module::new("senders", async |senders: Entities<u32>, outbox: Outbox<LimitedHandle>| {
-        Ok::<_, BoxError>(SendersServer::new(senders.serve(Sender { outbox })))
-    });
+    let senders = Module::entities("senders", |outbox| Sender { outbox });
     let limited = Module::new("limited", move || {
         let server = LimitedServer::new(receiver.clone());
         async move { Ok::<_, BoxError>(server) }
     });
     let queue = Queue::new(LimitedCall::receive).rate(Rate::per_second(LIMIT).burst(BURST)).unordered();
-    App::new("rate", "1")
-        .add(senders.sharded(Shards::new(SENDER_SHARDS)).durable())
-        .add(limited.stateless().queue(queue))
+    App::new("rate", "1").add(senders.sharded(Shards::new(SENDER_SHARDS))).add(limited.stateless().queue(queue))
 }
 
 struct Sender {

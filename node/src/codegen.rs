@@ -17,7 +17,7 @@ pub use crate::{
         descriptors::ServiceDescriptors,
         direct_response::{BoxStream, CallFuture},
     },
-    entity::{EntityServer, EntityService, GeneratedServers, HasMethod, read_entity, write_entity},
+    entity::{EntityServer, EntityService, GeneratedServers, HasMethod, KeyedService, read_entity, write_entity},
     host::{
         encoded::{
             EncodedFuture, EncodedService, ServerSettings, call_encoded, serve_unary, serve_unimplemented,

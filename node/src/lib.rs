@@ -9,7 +9,8 @@
 //! - **Location-transparent calls.** A typed [`Handle`] calls a module directly when it is in the same process, and
 //!   over gRPC when it is not.
 //! - **Live migration.** Modules and their in-memory [`State`] move between nodes while serving traffic.
-//! - **Virtual actors.** [`Entities`] are addressed by key, loaded on demand and sharded across the cluster.
+//! - **Virtual actors.** [Entities](Module::entities) are addressed by key, loaded on demand and sharded across the
+//!   cluster.
 //! - **Durable state.** Entity methods are transactional, and their changes can be persisted to SQLite or PostgreSQL.
 //! - **Queries.** An [`Index`] lists entities or keeps a value unique, and a [`Collection`] holds an entity's history.
 //!   Both are written in the entity's transaction, and can be watched for changes.
@@ -87,7 +88,7 @@
 //! | Node | A running instance of the application. Every node runs the same program | [`Node`] |
 //! | Handle | A typed client that calls a module wherever it is running | [`Handle`] |
 //! | State | Data that moves with a module. Its class determines what survives a crash | [`State`], [`StateClass`] |
-//! | Entity | A virtual actor: the state for one key, with a single writer at a time | [`Entities`], [`Reminder`] |
+//! | Entity | A virtual actor: the state for one key, with a single writer at a time | [`Module::entities`], [`Entity`] |
 //! | Index | Values of entities, kept sorted for queries | [`Index`], [`Queries`] |
 //! | Collection | Ordered rows that belong to one entity | [`Collection`] |
 //! | Event | A message that is committed with a state change and delivered afterwards | [`Topic`], [`Outbox`] |
@@ -178,9 +179,9 @@ pub use delivery::{
     reply::{Outcome, Reply, ReplyMethod},
 };
 pub use entity::{
-    AsComponent, Collection, CollectionValue, Component, DeletionProgress, DetachedEntity, Durable, DurableMap,
-    Entities, Entity, EntityState, Index, IndexValue, JobQueue, KeyedService, Outbox, Page, PrefixDeleter, Publication,
-    Queries, Query, Receivers, Receives, Topic, Versions,
+    AsComponent, Collection, CollectionValue, Component, DeletionProgress, DetachedEntity, Entity, EntityState, Index,
+    IndexValue, JobQueue, Outbox, Page, PrefixDeleter, Publication, Queries, Query, Receivers, Receives, Topic,
+    Versions, WithServices,
 };
 pub use module::{
     Arguments, Broadcast, Budget, Config, Context, Factory, Module, Parameter, ProgramError, Rate, Resource,

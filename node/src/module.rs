@@ -34,7 +34,7 @@ mod state_factory;
 mod tasks;
 mod web;
 
-use std::{any::TypeId, sync::Arc};
+use std::{any::TypeId, fmt::Debug, sync::Arc};
 
 use outpost_placement::{HostingKind, ReplicaCount};
 
@@ -63,7 +63,7 @@ pub use sharding::Shards;
 pub(crate) use shared::SharedValues;
 pub(crate) use start::start;
 pub use state_class::StateClass;
-pub(crate) use state_factory::{StateFactory, StateParameter};
+pub(crate) use state_factory::{EntityLimits, StateFactory, StateParameter};
 pub use tasks::RestartPolicy;
 pub(crate) use tasks::{Replacement, Tasks};
 
@@ -105,11 +105,12 @@ pub(crate) const ACTIVATION: &str = "the activation";
 ///
 /// | Option | Methods | Default |
 /// |---|---|---|
-/// | State class | [`state`](Module::state), [`durable`](Module::durable), [`stateless`](Module::stateless) | A module with [`State`](crate::State) moves with its state; one without stays on its node |
+/// | State class | [`state`](Module::state), [`stateless`](Module::stateless) | Entities are durable, and a [`State`](crate::State) moves with its module. Other modules stay on their node |
 /// | State versions | [`versions`](Module::versions) | Version 1 only |
 /// | Queries | [`index`](Module::index), [`collection`](Module::collection), [`readable_by`](Module::readable_by) | Only the module itself can list its keys |
 /// | Number of hosts | [`replicated`](Module::replicated), [`on_every_node`](Module::on_every_node) | One |
-/// | Sharding | [`sharded`](Module::sharded) | Not sharded |
+/// | Sharding | [`sharded`](Module::sharded), [`unsharded`](Module::unsharded) | 16 shards for entities, otherwise not sharded |
+/// | Entity limits | [`idle_timeout`](Module::idle_timeout), [`memory_limit`](Module::memory_limit), [`max_wait`](Module::max_wait), [`max_loads`](Module::max_loads), [`reminder_rate`](Module::reminder_rate), [`store_timeout`](Module::store_timeout) | See each method |
 /// | Resource limits | [`budget`](Module::budget) | Unlimited |
 /// | Client access | [`public`](Module::public), [`public_methods`](Module::public_methods) | Private |
 pub struct Module {
@@ -155,9 +156,7 @@ impl Module {
     /// - A generated handle, such as `CartHandle`, for calling another module's service. This also declares a
     ///   dependency on that module.
     /// - [`Config`], for the module's configuration.
-    /// - [`State`](crate::State), for state that moves with the module, or [`Entities`](crate::Entities), for per-key
-    ///   state.
-    /// - [`Durable`](crate::Durable) or [`DurableMap`](crate::DurableMap), for state that is persisted in the store.
+    /// - [`State`](crate::State), for state that moves with the module.
     /// - [`Outbox`](crate::Outbox) or [`Topic`](crate::Topic), for one-way calls and events that are committed together
     ///   with a state change.
     /// - [`Queries`](crate::Queries), for reading indexes and collections, or
@@ -166,7 +165,7 @@ impl Module {
     /// - [`Resource`], for a value shared by all modules on a node.
     /// - [`Context`], for background tasks, shutdown signals and the current epoch.
     ///
-    /// For an entity service, [`Module::entities`] is shorter.
+    /// For per-key state that is persisted in the store, use [`Module::entities`].
     ///
     /// The factory returns a tonic server. To return more than one, combine them with [`services`].
     ///
@@ -267,32 +266,25 @@ impl Module {
     /// Sets the module's state class, which determines what happens to its state when the module moves or its node
     /// crashes.
     ///
-    /// If the factory takes [`State`](crate::State) or [`Entities`](crate::Entities), the class must be one that
+    /// If the module has a [`State`](crate::State) or [entities](Module::entities), the class must be one that
     /// transfers state during a move. Otherwise, the application fails to start.
     #[must_use]
     pub fn state(self, class: StateClass) -> Self {
         self.declare_state(class, format!(".state(StateClass::{class:?})"))
     }
 
-    /// Makes the module durable, so that acknowledged changes survive a crash.
-    ///
-    /// The module's [`Entities`](crate::Entities) are persisted in the store configured by `store.url`. This is
-    /// shorthand for [`StateClass::Durable`].
-    ///
-    /// ```
-    /// # use outpost::{BoxError, Entities, Module, Shards};
-    /// # use tonic_health::{pb::health_server::HealthServer as WalletServer, server::HealthService as Wallets};
-    /// # type Money = u64;
-    /// async fn new(wallets: Entities<Money>) -> Result<WalletServer<Wallets>, BoxError> {
-    ///     // ...
-    /// #   unimplemented!()
-    /// }
-    ///
-    /// let module = Module::new("wallets", new).sharded(Shards::default()).durable();
-    /// ```
-    #[must_use]
-    pub fn durable(self) -> Self {
-        self.declare_state(StateClass::Durable, ".durable()".to_owned())
+    /// Changes a limit of the module's entities on behalf of the builder method `method`, which was passed `value`.
+    pub(crate) fn limit_entities(
+        mut self,
+        method: &'static str,
+        value: impl Debug,
+        set: impl Fn(&mut EntityLimits),
+    ) -> Self {
+        self.record_builder_call(ModuleOption::EntityLimit(method), format!(".{method}({value:?})"));
+        for state in &mut self.states {
+            set(&mut state.limits);
+        }
+        self
     }
 
     /// Records that versions were declared for the state type `T`. `code` is the builder call as it appears in error
@@ -358,9 +350,14 @@ impl Module {
         self
     }
 
-    /// Makes the module durable and sharded, without conflicting with later builder calls that say otherwise.
-    pub(crate) fn durable_by_default(self, shards: Shards) -> Self {
-        Self { state: Some(StateClass::Durable), sharding: Some(shards), ..self }
+    /// Runs the module as a single instance that owns every key.
+    ///
+    /// This is the default, except for a module of [entities](Module::entities).
+    #[must_use]
+    pub fn unsharded(mut self) -> Self {
+        self.record_builder_call(ModuleOption::Shards, ".unsharded()".to_owned());
+        self.sharding = None;
+        self
     }
 
     /// Sets the module's [`Budget`], which controls its concurrency and queue limits, dedicated threads and restart
@@ -453,28 +450,21 @@ impl Module {
         {
             option_errors.push((
                 "versions",
-                format!("the latest version is `{name}`, but the factory does not take entities of that type"),
+                format!("the latest version is `{name}`, but the module does not have entities of that type"),
             ));
         }
-        if let Some(parameter) = parameter
-            && parameter.needs_store()
-            && !self.uses_store()
-        {
-            option_errors.push((
-                "state",
-                format!("a factory that takes a `{parameter:?}` is always durable; remove the explicit state class"),
-            ));
+        for call in &self.builder_calls {
+            if let ModuleOption::EntityLimit(method) = call.option
+                && self.data.service_type.is_none()
+            {
+                option_errors
+                    .push((method, "this limit only applies to a module created with `Module::entities`".to_owned()));
+            }
         }
         if !self.uses_store() && (self.sends || self.has_outbox() && parameter == Some(StateParameter::Entities)) {
-            let problem = "the factory takes an `Outbox` or a `Topic`, which requires durable state; use `Entities` with \
-                 `.durable()`, use a `DurableMap`, or take a `JobQueue` instead";
+            let problem = "the factory takes an `Outbox` or a `Topic`, which requires durable state; create the module \
+                 with `Module::entities` and keep it durable, or take a `JobQueue` instead";
             option_errors.push(("state", problem.to_owned()));
-        }
-        if parameter == Some(StateParameter::Durable) && self.sharding.is_some() {
-            option_errors.push((
-                "sharded",
-                "a `Durable` holds a single value and cannot be sharded; use a `DurableMap` instead".to_owned(),
-            ));
         }
         option_errors
     }

@@ -466,7 +466,7 @@ pub enum Rejection {
     )]
     DataDirCopied { node: NodeId, of: NodeId },
     #[error(
-        "module `{module}` has state in the store, but is not durable in this version; register it with `.durable()`. \
+        "module `{module}` has state in the store, but is not durable in this version; make it durable again. \
          To start it with empty state instead, stop all nodes and set `cluster.allow_incompatible = [{allowed_by}]` on \
          each of them"
     )]

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, path::Path, sync::Arc, time::Duration};
 
-use outpost::{App, BoxError, ConfigSources, Module, Node, StartError};
+use outpost::{App, BoxError, ConfigSources, Module, Node, StartError, StateClass};
 use outpost_proto::{admin::v1::PauseMethodRequest, keys::metadata::CALL_ID};
 use outpost_tests::{
     ScriptedService, app,
@@ -72,7 +72,7 @@ async fn exposed_metrics_match_their_documentation() {
         };
         App::new("store", "1.0.0")
             .add(store::store::<Whole>(node))
-            .add(keyed::counter(&Arc::default(), |it| it).durable())
+            .add(keyed::counter(&Arc::default(), |it| it).state(StateClass::Durable))
             .add(Module::new("kinds", stalls).public().stateless())
             .add(Module::new("relay", relay).public().stateless())
             .add(Module::external::<outpost_tests::v1::EverywhereHandle>("outside").public())

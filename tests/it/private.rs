@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use outpost::{App, BoxError, ConfigSources, Entities, Module};
+use outpost::{App, BoxError, ConfigSources, Module};
 use outpost_tests::{
     ScriptedService,
     cluster::{connection, nodes},
+    keyed::IdleCounter,
     post::{
         self,
         v1::{Note, Switch, journal_client::JournalClient},
@@ -120,7 +121,7 @@ async fn client_cannot_forge_an_event() {
 #[tokio::test]
 async fn declaration_that_could_expose_a_method_by_accident_fails_the_start() {
     let journal = || Module::new("journal", async || Ok::<_, BoxError>(post::journal_server(&Arc::default())));
-    let counter = Module::worker("counter", async |_: Entities<i64>| Ok::<_, BoxError>(()));
+    let counter = Module::entities("counter", IdleCounter::<i64>::default);
     let cases = [
         (
             journal().public(),

@@ -16,17 +16,16 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, BoxError, Entities, EntityState, Module, SerdeState, Shards, State, StateClass, Versions};
+use outpost::{
+    App, BoxError, EntityState, Module, SerdeState, Shards, State, StateClass, Versions, testing::clear_entity_defaults,
+};
 use outpost_proto::admin::v1::{Cluster, TopRequest};
 use outpost_testkit::until;
 use outpost_tests::{
     cluster::{Setup, TestCluster, add_with_override, allow, module, nodes, refusal_of},
     keyed::{
-        self, CounterControls,
-        v1::{
-            Count, CounterHandle, Step,
-            counter_server::{Counter, CounterServer},
-        },
+        self, CounterControls, IdleCounter,
+        v1::{Count, CounterHandle, Step, counter_server::Counter},
     },
     scrape::probe,
     v1::{
@@ -79,7 +78,7 @@ impl Counter for Unserved {
 
 /// Returns a later version of module `counter`, whose entities are a `T`.
 fn counter<T: EntityState>() -> Module {
-    Module::new("counter", |_: Entities<T>| async { Ok::<_, BoxError>(CounterServer::new(Unserved)) })
+    clear_entity_defaults(Module::entities("counter", IdleCounter::<T>::default))
 }
 
 /// Starts `n1`. Any node added later uses its name as its version and runs the module returned by `next`.
@@ -179,11 +178,13 @@ struct LineWithNote {
 #[tokio::test(flavor = "multi_thread")]
 async fn upgrade_that_could_not_be_rolled_back_is_refused() {
     let next = |node: &str| match node {
-        "listed" => counter::<Vec<LineWithNote>>().durable(),
-        _ => counter::<Vec<Line>>().durable().versions(Versions::<Vec<Line>>::since(1).then(|lines| lines)),
+        "listed" => counter::<Vec<LineWithNote>>().state(StateClass::Durable),
+        _ => counter::<Vec<Line>>()
+            .state(StateClass::Durable)
+            .versions(Versions::<Vec<Line>>::since(1).then(|lines| lines)),
     };
     let setup = nodes(1).set("store.url", "sqlite:{dir}/store.db");
-    let mut cluster = start(setup, || counter::<Vec<Line>>().durable(), next).await;
+    let mut cluster = start(setup, || counter::<Vec<Line>>().state(StateClass::Durable), next).await;
     for (node, change) in [("listed", "field `state[].note`"), ("versioned", "version changed from 1 to 2")] {
         let refusal = refusal_of(&mut cluster, node).await;
         assert!(refusal.contains("cannot be rolled back to version n1") && refusal.contains(change), "{refusal}");
@@ -202,8 +203,8 @@ async fn lone_node_is_compared_with_its_last_release() {
     let is_next = Arc::new(AtomicBool::new(false));
     let switch = Arc::clone(&is_next);
     let app = move || match switch.load(SeqCst) {
-        false => App::new("shop", "1").add(counter::<Vec<Line>>().durable()),
-        true => App::new("shop", "2").add(counter::<Vec<LineWithNote>>().durable()),
+        false => App::new("shop", "1").add(counter::<Vec<Line>>().state(StateClass::Durable)),
+        true => App::new("shop", "2").add(counter::<Vec<LineWithNote>>().state(StateClass::Durable)),
     };
     let mut cluster = nodes(1).start(app).await;
     cluster.stop("n1").await;
@@ -231,7 +232,7 @@ async fn rebuild_without_a_new_version_number_is_refused_only_for_a_rename() {
             2 => counter::<Vec<LineWithNote>>(),
             _ => counter::<Vec<Renamed>>(),
         };
-        App::new("shop", "1").add(module.durable())
+        App::new("shop", "1").add(module.state(StateClass::Durable))
     };
     let mut cluster = nodes(1).start(app).await;
     cluster.stop("n1").await;
@@ -282,7 +283,7 @@ async fn shard_whose_owner_is_down_goes_to_a_node_that_can_read_it() {
     let rig = Arc::new(CounterControls::default());
     let app = move |node: &str| match node {
         "changed" => App::new("shop", "2").add(counter::<String>().state(StateClass::Durable)),
-        _ => App::new("shop", "1").add(keyed::counter(&rig, |it| it).durable()),
+        _ => App::new("shop", "1").add(keyed::counter(&rig, |it| it).state(StateClass::Durable)),
     };
     let setup = nodes(3).set("store.url", "sqlite:{dir}/store.db").set("health.listen", "127.0.0.1:0");
     let mut cluster = setup.set("cluster.lease_duration", "5s").start_each(app).await;
@@ -302,10 +303,12 @@ async fn shard_whose_owner_is_down_goes_to_a_node_that_can_read_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn type_change_is_detected_in_evicted_entities() {
     fn next(node: &str) -> Module {
-        if node == "same" { counter::<i64>() } else { counter::<String>() }.durable().sharded(Shards::new(4))
+        if node == "same" { counter::<i64>() } else { counter::<String>() }
+            .state(StateClass::Durable)
+            .sharded(Shards::new(4))
     }
     fn sleepy() -> Module {
-        keyed::counter(&Arc::default(), |it| it.idle_timeout(Duration::from_millis(1))).durable()
+        keyed::counter(&Arc::default(), |it| it.idle_timeout(Duration::from_millis(1))).state(StateClass::Durable)
     }
     let mut cluster = with_an_entity(nodes(1).set("store.url", "sqlite:{dir}/store.db"), sleepy, next).await;
     until("the entity to be evicted", async || {
@@ -323,7 +326,7 @@ async fn type_change_is_detected_in_evicted_entities() {
 async fn partly_durable(setup: Setup, is_durable: impl Fn(&str) -> bool + Send + Sync + 'static) -> TestCluster {
     let app = move |node: &str| {
         let counter = keyed::counter(&Arc::default(), |it| it);
-        App::new("shop", "1").add(if is_durable(node) { counter.durable() } else { counter })
+        App::new("shop", "1").add(if is_durable(node) { counter.state(StateClass::Durable) } else { counter })
     };
     setup.set("store.url", "sqlite:{dir}/store.db").start_each(app).await
 }

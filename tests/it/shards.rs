@@ -24,7 +24,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use outpost::{App, Budget, Module, Shards};
+use outpost::{App, Budget, Module, Shards, StateClass};
 use outpost_proto::admin::v1::{
     ChangeDeliveriesRequest, ClusterModule, DeliveriesRequest, DeliveriesResponse, DeliveryFilter, DrainRequest,
     SplitRequest, TopRequest, TopResponse, change_deliveries_request::Action,
@@ -44,6 +44,9 @@ use tonic::{Code, Status};
 
 /// A function that customizes a module's registration.
 type Register = fn(Module) -> Module;
+
+/// Makes a module durable without sharding it.
+const STORED: Register = |it| it.state(StateClass::Durable);
 
 /// Leaves the entity settings at their defaults.
 const PLAIN: Tune = |it| it;
@@ -309,7 +312,7 @@ async fn rebalance_and_drain_use_few_log_entries() {
 async fn thousands_of_keys_are_linearizable_through_moves_splits_and_a_crash() {
     let setup = with_store(3).set("cluster.lease_duration", "2s");
     let (mut cluster, counters, _) =
-        start(setup, |it| it.memory_limit(20_000), |it| it.sharded(Shards::new(8)).durable()).await;
+        start(setup, |it| it.memory_limit(20_000), |it| it.sharded(Shards::new(8)).state(StateClass::Durable)).await;
     let load = Load::on(&cluster, &["n1", "n2"], 2000);
     for (shard, node) in [("counter/0", "n2"), ("counter", "n3"), ("counter/1", "n1"), ("counter/2", "n2")] {
         load.more(2000).await;

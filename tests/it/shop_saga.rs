@@ -118,7 +118,7 @@ impl Books {
             "orders" if state["saga"]["step"]["Cancelled"].is_object() => self.cancelled += 1,
             "orders" => self.running += 1,
             "payment" if state["refunded"] == true => self.refunded += 1,
-            "payment" => drop(self.paid.insert(key, state["amount"].clone())),
+            "payment" => drop(self.paid.insert(state["id"].as_str().unwrap().to_owned(), state["amount"].clone())),
             "shipping" => drop(self.parcels.insert(key)),
             "stock" => {
                 self.units_taken = serde_json::from_value(state["taken"].clone()).unwrap();

@@ -1,14 +1,12 @@
 //! Tests that `outpost status` reports the root cause of failing calls in a single line (INV-17).
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use outpost::{App, BoxError, Budget, Context, Durable, DurableMap, Module, Shards, testing::NoServices};
+use outpost::{App, BoxError, Budget, Context, Module, Shards, StateClass, testing::NoServices};
 use outpost_proto::admin::v1::Cluster;
 use outpost_testkit::nodes;
 use outpost_tests::{
+    closures::ClosureEntities,
     cluster::{TestCluster, module},
     keyed::{
         CounterControls, counter,
@@ -31,8 +29,8 @@ pub(crate) fn idle() -> App {
 
 /// Returns a program with two durable modules.
 pub(crate) fn durable() -> App {
-    let limits = Module::new("limits", |_: Durable<u64>| async { Ok::<_, BoxError>(NoServices) });
-    App::new("shop", "1").add(counters(&Arc::default()).durable()).add(limits)
+    let limits = ClosureEntities::<u64>::default().module("limits");
+    App::new("shop", "1").add(counters(&Arc::default()).state(StateClass::Durable)).add(limits)
 }
 
 /// Waits until `node` reports exactly one problem and that problem contains `part`, then returns it.
@@ -128,15 +126,10 @@ async fn nodes_with_their_own_sqlite_files_are_a_problem() {
 
 #[tokio::test]
 async fn entity_near_its_size_limit_is_a_problem_until_it_shrinks() {
-    let last = Arc::new(Mutex::new(None));
-    let shared = Arc::clone(&last);
-    let factory = move |notes: DurableMap<String>| {
-        *shared.lock().unwrap() = Some(notes);
-        async { Ok::<_, BoxError>(NoServices) }
-    };
-    let mut cluster = nodes(1).start(move || App::new("shop", "1").add(Module::new("notes", factory.clone()))).await;
+    let notes = ClosureEntities::<String>::default();
+    let shared = notes.clone();
+    let mut cluster = nodes(1).start(move || App::new("shop", "1").add(shared.module("notes"))).await;
     no_problem(&cluster).await;
-    let notes = last.lock().unwrap().take().unwrap();
     notes.update("ada", |note| *note = "x".repeat(1800 << 10)).await.unwrap();
     let large = r#"notes: on n1, entity "ada" is 1800 KiB (limit: 2048 KiB)"#;
     only_problem(&cluster, "n1", large).await;
@@ -144,8 +137,7 @@ async fn entity_near_its_size_limit_is_a_problem_until_it_shrinks() {
     cluster.stop("n1").await;
     cluster.restart("n1").await;
     no_problem(&cluster).await;
-    let notes = last.lock().unwrap().take().unwrap();
-    notes.read("ada", |_| ()).await.unwrap();
+    notes.get("ada").await.unwrap();
     only_problem(&cluster, "n1", large).await;
     notes.update("ada", String::clear).await.unwrap();
     no_problem(&cluster).await;

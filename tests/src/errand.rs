@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use outpost::{App, BoxError, Channel, Context, Entities, Entity, Module, Outbox, Outcome, Reply, Shards};
+use outpost::{App, BoxError, Channel, Context, Entity, Module, Outbox, Outcome, Reply, Shards};
 use tonic::{Request, Response, Status, metadata::MetadataValue};
 
 #[allow(
@@ -23,7 +23,7 @@ pub mod v1 {
 
 use v1::{
     Ending, Errand, Outcomes, WorkerHandle,
-    owner_server::{KeyedOwner, OwnerCall, OwnerServer},
+    owner_server::{KeyedOwner, OwnerCall},
     worker_client::WorkerClient,
     worker_server::{Worker, WorkerCall, WorkerServer},
 };
@@ -38,12 +38,10 @@ pub fn app(runs: &Arc<AtomicUsize>) -> App {
     let worker = move |context: Context| {
         ready(Ok::<_, BoxError>(WorkerServer::new(Workers { channel: context.channel(), runs: Arc::clone(&runs) })))
     };
-    let owner = |owners: Entities<Vec<String>>, outbox: Outbox<WorkerHandle>, worker: WorkerHandle| {
-        ready(Ok::<_, BoxError>(OwnerServer::new(owners.serve(Owners { outbox, worker }))))
-    };
+    let owner = Module::entities("owner", |outbox, worker| Owners { outbox, worker });
     App::new("errands", "1.0.0")
         .add(Module::new("worker", worker).public().stateless())
-        .add(Module::new("owner", owner).public_methods(["Relay"]).sharded(Shards::new(4)).durable())
+        .add(owner.public_methods(["Relay"]).sharded(Shards::new(4)))
 }
 
 struct Owners {

@@ -12,7 +12,7 @@ use axum::{
 };
 use futures_util::StreamExt as _;
 use http::HeaderMap;
-use outpost::{App, BoxError, Collection, Entities, Entity, Index, Key, Module, Queries, Query, Shards};
+use outpost::{App, BoxError, Collection, Entity, Index, Key, Module, Queries, Query, Shards};
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
 
@@ -30,7 +30,7 @@ pub mod v1 {
 use v1::{
     ListRequest, ListResponse, ListedItem, Revision, RevisionsRequest, RevisionsResponse, Source, WriteRequest,
     WriteResponse,
-    inventory_server::{InventoryServer, KeyedInventory},
+    inventory_server::KeyedInventory,
     search_server::{Search, SearchServer},
 };
 
@@ -68,8 +68,7 @@ pub fn previous_app() -> App {
 }
 
 fn inventory() -> Module {
-    let new = async |items: Entities<Item>| Ok::<_, BoxError>(InventoryServer::new(items.serve(InventoryService)));
-    let module = Module::new("inventory", new).public_methods(["Write"]).durable().sharded(Shards::new(4));
+    let module = Module::entities("inventory", || InventoryService).public_methods(["Write"]).sharded(Shards::new(4));
     module.index(SHELF).index(SERIAL).collection(REVISIONS).readable_by(["search", "feed"])
 }
 

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    marker::PhantomData,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
@@ -13,7 +14,9 @@ use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
-use outpost::{BoxError, Context, Entities, Entity, Module, RestartPolicy, SerdeState, State};
+use outpost::{
+    BoxError, Context, Entity, EntityState, Module, RestartPolicy, SerdeState, State, testing::clear_entity_defaults,
+};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -29,7 +32,7 @@ pub mod v1 {
 
 use v1::{
     Count, CounterHandle, Guest, Later, Owner, Step,
-    counter_server::{CounterCall, CounterServer, KeyedCounter},
+    counter_server::{CounterCall, KeyedCounter},
     visits_server::{Visits, VisitsServer},
 };
 
@@ -86,17 +89,39 @@ pub struct CounterControls {
     pub firings: AtomicUsize,
 }
 
-/// A function that customizes the entity settings for a test.
-pub type Tune = fn(Entities<i64>) -> Entities<i64>;
+/// A function that customizes the entity limits for a test.
+pub type Tune = fn(Module) -> Module;
 
-/// Returns the `counter` module.
+/// Returns the `counter` module, which is in memory and not sharded unless the test says otherwise.
 pub fn counter(rig: &Arc<CounterControls>, tune: Tune) -> Module {
     let rig = Arc::clone(rig);
-    let new = move |ctx: Context, entities: Entities<i64>, others: CounterHandle| {
-        let server = CounterServer::new(tune(entities).serve(Counters { rig: Arc::clone(&rig), ctx, others }));
-        std::future::ready(if rig.refuses_to_start.load(SeqCst) { Err("no licence") } else { Ok(server) })
+    let new = move |ctx: Context, others: CounterHandle| {
+        if rig.refuses_to_start.load(SeqCst) {
+            return Err("no licence");
+        }
+        Ok(Counters { rig: Arc::clone(&rig), ctx, others })
     };
-    Module::new("counter", new).public_methods(["Add", "AddOnce", "Get"])
+    tune(clear_entity_defaults(Module::entities("counter", new))).public_methods(["Add", "AddOnce", "Get"])
+}
+
+/// An implementation of `Counter` with the state `T`, for modules that only need to start.
+#[derive(Debug, Default)]
+pub struct IdleCounter<T>(PhantomData<T>);
+
+impl<T: EntityState> KeyedCounter for IdleCounter<T> {
+    type State = T;
+
+    async fn add(&self, _: &mut Entity<T>, _: Step) -> Result<Count, Status> {
+        Err(Status::unimplemented("no test calls this version"))
+    }
+
+    async fn add_once(&self, _: &mut Entity<T>, _: Step) -> Result<Count, Status> {
+        Err(Status::unimplemented("no test calls this version"))
+    }
+
+    async fn get(&self, _: &Entity<T>, _: Step) -> Result<Count, Status> {
+        Err(Status::unimplemented("no test calls this version"))
+    }
 }
 
 struct Counters {

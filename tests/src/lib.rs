@@ -4,6 +4,7 @@
 
 pub mod authority;
 pub mod clients;
+pub mod closures;
 pub mod cluster;
 pub mod collector;
 pub mod database;

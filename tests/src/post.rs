@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use outpost::{App, BoxError, Cron, Entities, Entity, Module, Outbox, Shards, Topic};
+use outpost::{App, BoxError, Cron, Entity, Module, Outbox, Shards, Topic};
 use tokio::{sync::watch, time::Instant};
 use tonic::{Request, Response, Status};
 
@@ -27,8 +27,8 @@ pub mod v1 {
 use v1::{
     Batch, Last, Note, SinkHandle, Switch,
     journal_server::{self, JournalServer},
-    sink_server::{KeyedSink, SinkCall, SinkServer},
-    source_server::{KeyedSource, SourceCall, SourceServer},
+    sink_server::{KeyedSink, SinkCall},
+    source_server::{KeyedSource, SourceCall},
 };
 
 /// A call received by the journal.
@@ -83,19 +83,15 @@ pub fn app(desk: &Arc<Desk>) -> App {
 /// Returns the `source` module, which needs a `sink`.
 #[must_use]
 pub fn source() -> Module {
-    let new = async |numbers: Entities<i64>, notes: Topic<Note>, outbox: Outbox, _: SinkHandle| {
-        Ok::<_, BoxError>(SourceServer::new(numbers.serve(Source { notes, outbox })))
-    };
-    Module::new("source", new).public_methods(["Get", "Publish"]).durable().sharded(Shards::new(4))
+    let new = |notes, outbox, _: SinkHandle| Source { notes, outbox };
+    Module::entities("source", new).public_methods(["Get", "Publish"]).sharded(Shards::new(4))
 }
 
 /// Returns a module `source` that makes no one-way calls.
 #[must_use]
 pub fn lone_source() -> Module {
-    let new = async |numbers: Entities<i64>, notes: Topic<Note>, outbox: Outbox| {
-        Ok::<_, BoxError>(SourceServer::new(numbers.serve(Source { notes, outbox })))
-    };
-    Module::new("source", new).public_methods(["Get", "Publish"]).durable().sharded(Shards::new(4))
+    let new = |notes, outbox| Source { notes, outbox };
+    Module::entities("source", new).public_methods(["Get", "Publish"]).sharded(Shards::new(4))
 }
 
 struct Source {
@@ -137,10 +133,8 @@ impl KeyedSource for Source {
 /// Returns the `sink` module.
 pub fn sink(desk: &Arc<Desk>) -> Module {
     let desk = Arc::clone(desk);
-    let new = move |numbers: Entities<i64>| {
-        std::future::ready(Ok::<_, BoxError>(SinkServer::new(numbers.serve(Sink(Arc::clone(&desk))))))
-    };
-    Module::new("sink", new).public_methods(["Get", "Take"]).durable().sharded(Shards::new(3))
+    let new = move || Sink(Arc::clone(&desk));
+    Module::entities("sink", new).public_methods(["Get", "Take"]).sharded(Shards::new(3))
 }
 
 struct Sink(Arc<Desk>);

@@ -22,7 +22,7 @@ mod provider;
 
 use std::time::Duration;
 
-use outpost::{App, BoxError, Entities, Module, Outbox, Queries, Shards};
+use outpost::{App, Module, Shards, WithServices};
 use tonic::Status;
 
 pub mod common {
@@ -38,7 +38,7 @@ pub mod previous {
 }
 
 use accounts::Accounts;
-use common::{AccountState, Action, OrderState, Plan, ProviderHandle, Step};
+use common::{Action, Plan, ProviderHandle, Step};
 use orders::Orders;
 
 // A node normally finds descriptors by service name, which is ambiguous because this binary contains both versions.
@@ -53,41 +53,27 @@ const OVERRUN: Duration = Duration::from_millis(150);
 /// Returns the current version of the application.
 #[must_use]
 pub fn app() -> App {
-    let orders = async |entities: Entities<OrderState>,
-                        queries: Queries<OrderState>,
-                        outbox: Outbox,
-                        _: v1::AccountHandle,
-                        _: ProviderHandle| {
-        let orders = Orders { queries, outbox, has_award: true };
-        Ok::<_, BoxError>(v1::order_server::OrderServer::new(entities.serve(orders)))
+    let orders = |queries, outbox, _: v1::AccountHandle, _: ProviderHandle| {
+        WithServices::<_, (v1::OrderHandle,)>::new(Orders { queries, outbox, has_award: true })
     };
-    let accounts = async |entities: Entities<AccountState>, queries: Queries<AccountState>| {
-        Ok::<_, BoxError>(v1::account_server::AccountServer::new(entities.serve(Accounts { queries })))
-    };
-    assemble("2.0.0", DESCRIPTORS, Module::new("orders", orders), Module::new("accounts", accounts))
+    let accounts = |queries| WithServices::<_, (v1::AccountHandle,)>::new(Accounts { queries });
+    assemble("2.0.0", DESCRIPTORS, Module::entities("orders", orders), Module::entities("accounts", accounts))
 }
 
 /// Returns the previous version of the application, which doesn't have the `AWARD` step.
 #[must_use]
 pub fn previous_app() -> App {
-    let orders = async |entities: Entities<OrderState>,
-                        queries: Queries<OrderState>,
-                        outbox: Outbox,
-                        _: previous::AccountHandle,
-                        _: ProviderHandle| {
-        let orders = Orders { queries, outbox, has_award: false };
-        Ok::<_, BoxError>(previous::order_server::OrderServer::new(entities.serve(orders)))
+    let orders = |queries, outbox, _: previous::AccountHandle, _: ProviderHandle| {
+        WithServices::<_, (previous::OrderHandle,)>::new(Orders { queries, outbox, has_award: false })
     };
-    let accounts = async |entities: Entities<AccountState>, queries: Queries<AccountState>| {
-        Ok::<_, BoxError>(previous::account_server::AccountServer::new(entities.serve(Accounts { queries })))
-    };
-    assemble("1.0.0", PREVIOUS_DESCRIPTORS, Module::new("orders", orders), Module::new("accounts", accounts))
+    let accounts = |queries| WithServices::<_, (previous::AccountHandle,)>::new(Accounts { queries });
+    assemble("1.0.0", PREVIOUS_DESCRIPTORS, Module::entities("orders", orders), Module::entities("accounts", accounts))
 }
 
 fn assemble(version: &str, descriptors: &'static [u8], orders: Module, accounts: Module) -> App {
     App::new("sagas", version)
-        .add(orders.descriptors(descriptors).public_methods(["Place", "Get", "List"]).durable().sharded(Shards::new(3)))
-        .add(accounts.descriptors(descriptors).public_methods(["List"]).durable().sharded(Shards::new(3)))
+        .add(orders.descriptors(descriptors).public_methods(["Place", "Get", "List"]).sharded(Shards::new(3)))
+        .add(accounts.descriptors(descriptors).public_methods(["List"]).sharded(Shards::new(3)))
         .add(Module::new("provider", provider::new).descriptors(descriptors).stateless())
 }
 

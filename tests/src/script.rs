@@ -3,7 +3,6 @@
 
 use std::{
     collections::BTreeMap,
-    future::ready,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering::SeqCst},
@@ -11,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::{BoxError, Broadcast, Entities, Entity, Module, Outbox, Topic};
+use outpost::{Broadcast, Entity, Module, Outbox, StateClass, Topic, testing::clear_entity_defaults};
 use tonic::Status;
 
 use crate::keyed::Latch;
@@ -28,7 +27,7 @@ pub mod v1 {
 
 use v1::{
     ActorHandle, Ending, Log, Script, Via,
-    actor_server::{ActorCall, ActorServer, KeyedActor},
+    actor_server::{ActorCall, KeyedActor},
 };
 
 type Labels = Vec<String>;
@@ -71,25 +70,20 @@ pub fn send(key: &str, sends: Vec<Script>) -> Script {
 /// Returns the `actor` module with durable entities.
 pub fn durable(stage: &Arc<ActorControls>) -> Module {
     let stage = Arc::clone(stage);
-    let new = move |logs: Entities<Labels>,
-                    changes: Broadcast<String>,
-                    events: Topic<Script>,
-                    outbox: Outbox<ActorHandle>| {
-        let actors = Actors { stage: Arc::clone(&stage), changes, events, outbox };
-        ready(Ok::<_, BoxError>(ActorServer::new(logs.serve(actors))))
-    };
-    Module::new("actor", new).public_methods(["Get", "Run"]).durable()
+    let new = move |changes, events, outbox| Actors { stage: Arc::clone(&stage), changes, events, outbox };
+    clear_entity_defaults(Module::entities("actor", new)).state(StateClass::Durable).public_methods(["Get", "Run"])
 }
 
 /// Returns the `actor` module with in-memory entities, which cannot publish events or make one-way calls.
 pub fn in_memory(stage: &Arc<ActorControls>) -> Module {
     let stage = Arc::clone(stage);
-    let new = move |logs: Entities<Labels>, changes: Broadcast<String>| {
-        let actors =
-            Actors { stage: Arc::clone(&stage), changes, events: Topic::detached(), outbox: Outbox::detached() };
-        ready(Ok::<_, BoxError>(ActorServer::new(logs.serve(actors))))
+    let new = move |changes| Actors {
+        stage: Arc::clone(&stage),
+        changes,
+        events: Topic::detached(),
+        outbox: Outbox::detached(),
     };
-    Module::new("actor", new).public_methods(["Get", "Run"])
+    clear_entity_defaults(Module::entities("actor", new)).public_methods(["Get", "Run"])
 }
 
 struct Actors {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Mutex};
 
-use outpost::{BoxError, Entities, Entity, KeyedService, Outbox, Outcome, Reply};
+use outpost::{Entity, Outbox, Outcome, Reply};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tonic::Status;
@@ -10,7 +10,7 @@ use tonic::Status;
 use crate::v1::{
     CarriersHandle, Count, Order, Step, StockHandle, WalletsHandle,
     carriers_server::CarriersCall,
-    orders_server::{KeyedOrders, OrdersCall, OrdersServer},
+    orders_server::{KeyedOrders, OrdersCall},
     stock_server::StockCall,
     wallets_server::WalletsCall,
 };
@@ -28,11 +28,8 @@ pub(super) fn subscribe(id: &str) -> oneshot::Receiver<u32> {
     receiver
 }
 
-pub(super) async fn new(
-    orders: Entities<OrderState>,
-    outbox: Outbox<(StockHandle, WalletsHandle, CarriersHandle)>,
-) -> Result<OrdersServer<KeyedService<Saga, OrderState>>, BoxError> {
-    Ok(OrdersServer::new(orders.serve(Saga { outbox })))
+pub(super) fn new(outbox: Outbox<(StockHandle, WalletsHandle, CarriersHandle)>) -> Saga {
+    Saga { outbox }
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

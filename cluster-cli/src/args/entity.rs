@@ -112,7 +112,7 @@ pub(crate) struct EntityListArgs {
 pub(crate) struct EntityArgs {
     /// Module name.
     pub(crate) module: String,
-    /// Entity key. For a module with a single `Durable`, the key is `value`.
+    /// Entity key.
     #[arg(allow_negative_numbers = true)]
     pub(crate) key: String,
     /// Decode the key from base64, for binary keys.
@@ -242,7 +242,7 @@ pub(crate) struct DeleteArgs {
     /// Module name.
     #[arg(required_unless_present = "prefix", conflicts_with_all = ["prefix", "modules"])]
     pub(crate) module: Option<String>,
-    /// Entity key. For a module with a single `Durable`, the key is `value`.
+    /// Entity key.
     #[arg(allow_negative_numbers = true, required_unless_present = "prefix")]
     pub(crate) key: Option<String>,
     /// Decode the key from base64, for binary keys.

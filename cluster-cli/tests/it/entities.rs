@@ -57,7 +57,7 @@ async fn export_and_import_round_trip_with_validation() {
     assert_eq!(target.run(&["entity", "import", "payment", file]).await.ok(), "imported 3 entities into payment\n");
     let refund = target.run(&["call", "--internal", "Payment/Refund", r#"{"idempotencyKey": "a"}"#]).await.ok();
     assert!(refund.contains("EUR"), "the refund should find the imported charge: {refund}");
-    let key = refund.split('"').find(|part| part.starts_with("CHARGE-")).unwrap();
+    let key = "a";
     assert!(target.run(&["entity", "import", "payment", file]).await.ok().contains("skipped 3 that already existed"));
     assert!(target.run(&["entity", "get", "payment", key]).await.ok().contains(r#""refunded":true"#));
 

@@ -42,7 +42,7 @@ const MAX_ID_BYTES: usize = 128;
 pub fn app() -> App {
     App::new("ledger", env!("CARGO_PKG_VERSION"))
         .add(Module::new("ledger", new).state(StateClass::Durable).public())
-        .add(Module::new("turnover", turnover::new).durable().public_methods(["Get"]))
+        .add(Module::entities("turnover", || turnover::Turnover).public_methods(["Get"]))
 }
 
 /// Settings from the `[modules.ledger]` table of the configuration file.

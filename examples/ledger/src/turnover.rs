@@ -1,23 +1,16 @@
 //! The `turnover` module, which builds per-account credit and debit totals from the ledger's events.
 
-use outpost::{BoxError, Entities, Entity, KeyedService};
+use outpost::Entity;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
-use crate::v1::{
-    BalanceRequest, Posted, TurnoverResponse,
-    turnover_server::{KeyedTurnover, TurnoverServer},
-};
+use crate::v1::{BalanceRequest, Posted, TurnoverResponse, turnover_server::KeyedTurnover};
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Totals {
     credits: u64,
     debits: u64,
-}
-
-pub(crate) async fn new(totals: Entities<Totals>) -> Result<TurnoverServer<KeyedService<Turnover, Totals>>, BoxError> {
-    Ok(TurnoverServer::new(totals.serve(Turnover)))
 }
 
 pub(crate) struct Turnover;

@@ -62,12 +62,13 @@ pub fn app() -> App {
         .add(Module::new("catalog", catalog::new).on_every_node().public())
         .add(Module::new("pricing", pricing::new).on_every_node().public())
         .add(Module::new("cart", cart::new).state(StateClass::Ephemeral).sharded(Shards::new(12)).public())
-        .add(Module::new("stock", stock::new).durable())
-        .add(Module::new("payment", payment::new).durable())
-        .add(Module::new("shipping", shipping::new).durable())
+        // These modules are not sharded, so that each one can be moved or replaced as a whole.
+        .add(Module::entities("stock", stock::new).unsharded())
+        .add(Module::entities("payment", payment::new).unsharded())
+        .add(Module::entities("shipping", shipping::new).unsharded())
         .add(
-            Module::new("orders", orders::new)
-                .durable()
+            Module::entities("orders", orders::new)
+                .unsharded()
                 .index(orders::BY_USER)
                 .public_methods(["Get", "List", "Watch"]),
         )

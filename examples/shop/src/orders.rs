@@ -12,7 +12,7 @@ use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
-use outpost::{BoxError, Broadcast, Config, Entities, Entity, Index, Outbox, Queries, ServiceSet, Topic};
+use outpost::{BoxError, Broadcast, Config, Entity, Index, Outbox, Queries, Topic, WithServices};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tonic::Status;
@@ -20,11 +20,9 @@ use tonic::Status;
 use crate::{
     check, clock, ids,
     v1::{
-        Order, OrderPlaced, OrderStatus, OrdersGetRequest, OrdersGetResponse, OrdersListRequest, OrdersListResponse,
-        OrdersReportRequest, PaymentHandle, SagaProgress, ShippingHandle, StockHandle, WatchRequest, WatchResponse,
-        order_saga_server::OrderSagaServer,
-        orders_get_request::Selector,
-        orders_server::{KeyedOrders, OrdersServer},
+        Order, OrderPlaced, OrderSagaHandle, OrderStatus, OrdersGetRequest, OrdersGetResponse, OrdersHandle,
+        OrdersListRequest, OrdersListResponse, OrdersReportRequest, PaymentHandle, SagaProgress, ShippingHandle,
+        StockHandle, WatchRequest, WatchResponse, orders_get_request::Selector, orders_server::KeyedOrders,
     },
 };
 
@@ -58,20 +56,19 @@ impl Default for OrdersConfig {
 ///
 /// # Errors
 /// Returns an error if `step_ms` is 0.
-pub async fn new(
+pub fn new(
     config: Config<OrdersConfig>,
-    entries: Entities<Entry>,
     queries: Queries<Entry>,
     outbox: SagaOutbox,
     placed: Topic<OrderPlaced>,
     progress: Broadcast<SagaProgress>,
     changes: Broadcast<Order>,
-) -> Result<impl ServiceSet, BoxError> {
-    if config.step_ms == 0 {
+) -> Result<WithServices<Orders, (OrdersHandle, OrderSagaHandle)>, BoxError> {
+    let step_ms: i64 = config.into_inner().step_ms.into();
+    if step_ms == 0 {
         return Err("`step_ms` must be at least 1".into());
     }
-    let orders = entries.serve(Orders { step_ms: config.step_ms.into(), queries, outbox, placed, progress, changes });
-    Ok(outpost::services(OrdersServer::new(orders.clone())).and(OrderSagaServer::new(orders)))
+    Ok(WithServices::new(Orders { step_ms, queries, outbox, placed, progress, changes }))
 }
 
 /// An outbox for the steps of the saga.
@@ -79,7 +76,7 @@ type SagaOutbox = Outbox<(StockHandle, PaymentHandle, ShippingHandle)>;
 
 /// The implementation of both services.
 #[derive(Debug)]
-struct Orders {
+pub struct Orders {
     step_ms: i64,
     queries: Queries<Entry>,
     outbox: SagaOutbox,

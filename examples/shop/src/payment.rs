@@ -1,4 +1,4 @@
-//! The `payment` module, a simulated payment processor that records charges and refunds.
+//! The `payment` module, a simulated payment processor. Each charge is a durable entity.
 //!
 //! Card numbers are never stored or logged. After validation, a card is reduced to a token, which only retains the last
 //! four digits of the number.
@@ -8,9 +8,9 @@
 
 use std::time::Duration;
 
-use outpost::{BoxError, Config, DurableMap, Secret};
+use outpost::{Config, Entity, Secret};
 use serde::{Deserialize, Serialize};
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use crate::{
     check,
@@ -18,7 +18,7 @@ use crate::{
     ids,
     v1::{
         Card, Charge, ChargeRequest, ChargeResponse, RefundRequest, RefundResponse, TokenizeRequest, TokenizeResponse,
-        payment_server::{self, PaymentServer},
+        payment_server::KeyedPayment,
     },
 };
 
@@ -39,27 +39,21 @@ pub struct PaymentConfig {
 }
 
 /// Creates the `payment` service.
-///
-/// # Errors
-/// This factory never fails.
-pub async fn new(
-    config: Config<PaymentConfig>,
-    charges: DurableMap<Option<Charge>>,
-) -> Result<PaymentServer<Payment>, BoxError> {
-    let test_mode = config.merchant_key.expose().is_empty();
+#[must_use]
+pub fn new(config: Config<PaymentConfig>) -> Payment {
+    let PaymentConfig { merchant_key, bank_delay_ms } = config.into_inner();
+    let test_mode = merchant_key.expose().is_empty();
     if test_mode {
         tracing::info!("no merchant key configured; payments are in test mode");
     }
-    let bank_delay = Duration::from_millis(config.bank_delay_ms);
-    Ok(PaymentServer::new(Payment { test_mode, bank_delay, charges }))
+    Payment { test_mode, bank_delay: Duration::from_millis(bank_delay_ms) }
 }
 
-/// The `payment` service. Each charge is stored under its ID.
+/// The `payment` service. Each charge is stored under its idempotency key.
 #[derive(Debug)]
 pub struct Payment {
     test_mode: bool,
     bank_delay: Duration,
-    charges: DurableMap<Option<Charge>>,
 }
 
 /// Simulates the request to the bank. In a sampled trace, this appears as a child span of the `Charge` call.
@@ -71,16 +65,17 @@ async fn ask_bank(delay: Duration) {
     }
 }
 
-#[tonic::async_trait]
-impl payment_server::Payment for Payment {
-    async fn tokenize(&self, request: Request<TokenizeRequest>) -> Result<Response<TokenizeResponse>, Status> {
-        let card = check::required("card", request.into_inner().card)?;
+impl KeyedPayment for Payment {
+    type State = Charge;
+
+    async fn tokenize(&self, request: TokenizeRequest) -> Result<TokenizeResponse, Status> {
+        let card = check::required("card", request.card)?;
         let token = CardToken::new(&card, Month::from_unix_ms(clock::unix_ms()))?;
-        Ok(Response::new(TokenizeResponse { card_token: token.encode() }))
+        Ok(TokenizeResponse { card_token: token.encode() })
     }
 
-    async fn charge(&self, request: Request<ChargeRequest>) -> Result<Response<ChargeResponse>, Status> {
-        let ChargeRequest { idempotency_key, amount, card_token } = request.into_inner();
+    async fn charge(&self, charge: &mut Entity<Charge>, request: ChargeRequest) -> Result<ChargeResponse, Status> {
+        let ChargeRequest { idempotency_key, amount, card_token } = request;
         let id = charge_id(&idempotency_key)?;
         let amount = check::required("amount", amount)?;
         if amount.currency_code.len() != 3 {
@@ -90,32 +85,28 @@ impl payment_server::Payment for Payment {
             return Err(Status::invalid_argument("`amount` must be positive"));
         }
         let card = CardToken::decode(&card_token)?;
-        ask_bank(self.bank_delay).await;
-
         let new = Charge {
-            id: id.clone(),
+            id,
             amount: Some(amount),
             card_last_four: card.last_four.clone(),
             refunded: false,
             test_mode: self.test_mode,
         };
-        // The closure runs under the key's lock, so concurrent retries cannot record two charges.
-        let record = |charge: &mut Option<Charge>| match charge {
-            Some(earlier) => replay_charge(earlier, &new),
-            None => card.authorize().map(|()| charge.insert(new).clone()),
-        };
-        Ok(Response::new(ChargeResponse { charge: Some(self.charges.try_update(&id, record).await?) }))
+        // The entity is locked until this method returns, so concurrent retries cannot charge the card twice.
+        if charge.exists() {
+            return Ok(ChargeResponse { charge: Some(replay_charge(charge, &new)?) });
+        }
+        ask_bank(self.bank_delay).await;
+        card.authorize()?;
+        **charge = new.clone();
+        Ok(ChargeResponse { charge: Some(new) })
     }
 
-    async fn refund(&self, request: Request<RefundRequest>) -> Result<Response<RefundResponse>, Status> {
-        let id = charge_id(&request.into_inner().idempotency_key)?;
-        let refunded = self.charges.update(&id, |charge| {
-            // If the charge has not arrived yet, this empty record causes it to be rejected when it does.
-            let charge = charge.get_or_insert_with(|| Charge { id: id.clone(), ..Charge::default() });
-            charge.refunded = true;
-            charge.clone()
-        });
-        Ok(Response::new(RefundResponse { charge: Some(refunded.await?) }))
+    async fn refund(&self, charge: &mut Entity<Charge>, request: RefundRequest) -> Result<RefundResponse, Status> {
+        // If the charge has not arrived yet, this creates a record that causes it to be rejected when it does.
+        charge.id = charge_id(&request.idempotency_key)?;
+        charge.refunded = true;
+        Ok(RefundResponse { charge: Some(Charge::clone(charge)) })
     }
 }
 

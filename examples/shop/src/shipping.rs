@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use outpost::{BoxError, Config, Context, Entities, Entity, KeyedService};
+use outpost::{Config, Context, Entity};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
@@ -11,7 +11,7 @@ use crate::{
     ids::IdGenerator,
     v1::{
         Address, Money, ShipRequest, ShipResponse, ShippingQuoteRequest, ShippingQuoteResponse,
-        shipping_server::{KeyedShipping, ShippingServer},
+        shipping_server::KeyedShipping,
     },
 };
 
@@ -43,16 +43,9 @@ impl Default for ShippingConfig {
 }
 
 /// Creates the `shipping` service.
-///
-/// # Errors
-/// This factory never fails.
-pub async fn new(
-    ctx: Context,
-    config: Config<ShippingConfig>,
-    parcels: Entities<Parcel>,
-) -> Result<ShippingServer<KeyedService<Shipping, Parcel>>, BoxError> {
-    let shipping = Shipping { config: config.into_inner(), ids: IdGenerator::new("PARCEL", ctx) };
-    Ok(ShippingServer::new(parcels.serve(shipping)))
+#[must_use]
+pub fn new(ctx: Context, config: Config<ShippingConfig>) -> Shipping {
+    Shipping { config: config.into_inner(), ids: IdGenerator::new("PARCEL", ctx) }
 }
 
 /// The `shipping` service.

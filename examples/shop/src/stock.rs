@@ -7,14 +7,11 @@
 
 use std::collections::BTreeMap;
 
-use outpost::{BoxError, Config, Entities, Entity, KeyedService};
+use outpost::{Config, Entity};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
-use crate::v1::{
-    Reservation,
-    stock_server::{KeyedStock, StockServer},
-};
+use crate::v1::{Reservation, stock_server::KeyedStock};
 
 /// Settings from the `[modules.stock]` table of the configuration file.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -31,14 +28,9 @@ impl Default for StockConfig {
 }
 
 /// Creates the `stock` service.
-///
-/// # Errors
-/// This factory never fails.
-pub async fn new(
-    config: Config<StockConfig>,
-    warehouses: Entities<Warehouse>,
-) -> Result<StockServer<KeyedService<Stock, Warehouse>>, BoxError> {
-    Ok(StockServer::new(warehouses.serve(Stock { initial_units: config.initial_units })))
+#[must_use]
+pub fn new(config: Config<StockConfig>) -> Stock {
+    Stock { initial_units: config.into_inner().initial_units }
 }
 
 /// The `stock` service.

@@ -366,7 +366,7 @@ pub(crate) fn cause<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) ->
 
 impl From<CallError> for Status {
     fn from(error: CallError) -> Self {
-        // Keep the reason if a subscriber passes on this error from a `DurableMap`, so that the event is dropped.
+        // Keep the reason so that a delivery to a deleted entity is dropped.
         if matches!(error, CallError::EntityDeleted) {
             return error.into_sourced_status();
         }

@@ -49,8 +49,7 @@ pub fn retryable(mut status: Status) -> Status {
 /// header.
 ///
 /// An event, one-way call or reminder that fails with a marked error is considered delivered and is not retried. This
-/// applies to all methods, not just entity methods, so errors from
-/// [`DurableMap::try_update`](crate::DurableMap::try_update) should be returned unchanged.
+/// applies to all methods, not just entity methods.
 ///
 /// ```
 /// use outpost::Entity;

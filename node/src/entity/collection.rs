@@ -269,8 +269,7 @@ impl<T: 'static, V: CollectionValue> Collection<T, u64, V> {
 impl Module {
     /// Adds a [`Collection`] to each of the module's durable entities.
     ///
-    /// The module fails to start unless it is durable and its factory has an [`Entities`](crate::Entities),
-    /// [`Durable`](crate::Durable) or [`DurableMap`](crate::DurableMap) parameter with the state type `T`.
+    /// The module fails to start unless it has durable entities with the state type `T`.
     #[must_use]
     pub fn collection<T: EntityState, P: IndexValue, V: CollectionValue>(
         mut self,

@@ -8,7 +8,7 @@
 //! requested a deletion or started on it, a version without one leaves the remaining entities alone.
 
 use std::{
-    any::{Any, TypeId, type_name},
+    any::{TypeId, type_name},
     panic::AssertUnwindSafe,
     sync::{Arc, Weak},
     time::Duration,
@@ -109,7 +109,7 @@ impl Module {
             service_type: TypeId::of::<KeyedParts<S>>(),
             service_name: type_name::<S>(),
             run: Arc::new(move |service, entity| {
-                let service: &KeyedParts<S> = service.downcast_ref().expect("the service is validated at activation");
+                let service: &KeyedParts<S> = service.downcast_ref().expect("the service is validated at startup");
                 hook(&service.methods, entity.downcast_mut().expect("the state type is validated at startup")).boxed()
             }),
         });
@@ -118,14 +118,6 @@ impl Module {
 }
 
 impl EntityRuntime {
-    /// Returns the service that `hook` is a method of, or an error if the module doesn't serve one of that type.
-    pub(super) fn service_of(&self, hook: &DeleteHook) -> Result<Arc<dyn Any + Send + Sync>, BoxError> {
-        match self.service.get().and_then(Weak::upgrade) {
-            Some(service) if (*service).type_id() == hook.service_type => Ok(service),
-            _ => Err(hook.wrong_service_error().into()),
-        }
-    }
-
     /// Runs the hooks on the stored state of an entity, and returns the calls that they have sent.
     ///
     /// The caller must hold the entity's lock. This method is cancel safe.
@@ -134,8 +126,8 @@ impl EntityRuntime {
         if !entity.exists {
             return Ok(Vec::new());
         }
+        let service = self.service.get().and_then(Weak::upgrade).ok_or("the module is not running")?;
         for hook in &storage.model.delete_hooks {
-            let service = self.service_of(hook)?;
             let run = AssertUnwindSafe(async {
                 // The arguments are not `Send`, so they must not be temporaries of the statement that awaits.
                 let future = (hook.run)(&*service, entity.as_any_mut());

@@ -1,8 +1,7 @@
-//! The [`Entities`] factory parameter, which gives a module per-key state.
+//! Starts the entities of a module instance, and declares the limits that apply to them.
 
 use std::{
     any::TypeId,
-    fmt,
     marker::PhantomData,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -19,49 +18,23 @@ use super::{
 use crate::{
     broadcast::hub::BroadcastHub,
     delivery::{events::Dispatcher, reminders::Reminders},
-    module::{Context, FactoryInputs, Module, Parameter, Requirements, RestartPolicy, StateFactory, StateParameter},
+    module::{
+        Context, EntityLimits, FactoryInputs, Module, Parameter, Requirements, RestartPolicy, StateFactory,
+        StateParameter,
+    },
     state::snapshot::{ErasedState, State},
     store::shard_store::ShardStore,
     util::Opaque,
 };
 
-/// A collection of entities (virtual actors), each identified by a key and holding a state of type `T`.
-///
-/// Most modules don't need this type, because [`Module::entities`] sets it up for them. To use it directly:
-///
-/// 1. Add `option (outpost.v1.entities) = true;` to the service definition. For a service named `Foo`, `outpost-build`
-///    then generates a `KeyedFoo` trait whose methods receive the entity for the request's key.
-/// 2. Add an `Entities<T>` parameter to the module's factory, instead of a [`State`]. In a sharded module, each shard
-///    receives its own collection.
-/// 3. Return `FooServer::new(entities.serve(methods))` from the factory, where `methods` implements `KeyedFoo`.
-///
-/// Every method with mutable access to its entity runs as a transaction. See [`Entity`](crate::Entity) for details.
-///
-/// If the module is [durable](crate::Module::durable), its entities are persisted in the node's store. They are loaded
-/// on first use, and every change is committed before the response is sent. If a call has an `Idempotency-Key` or
-/// `outpost-call-id` header, its response is committed along with the change. Until `store.dedupe_ttl` has passed, a
-/// retry receives that response instead of running the method again.
-///
-/// # Examples
-///
-/// ```
-/// # use std::time::Duration;
-/// # use outpost::{BoxError, Entities, Module, ServiceSet, Shards};
-/// # use outpost_docs::{counter::Counter, v1::{Count, CounterServer}};
-/// async fn new(counts: Entities<Count>) -> Result<impl ServiceSet, BoxError> {
-///     let counts = counts.idle_timeout(Duration::from_secs(60));
-///     Ok(CounterServer::new(counts.serve(Counter)))
-/// }
-///
-/// let module = Module::new("counter", new).sharded(Shards::default()).durable();
-/// ```
-pub struct Entities<T> {
-    options: EntityOptions,
-    _state: PhantomData<fn() -> T>,
-}
+/// A factory parameter with everything that is needed to start an [`EntityRuntime`] for entities of type `T`.
+pub(super) struct EntitySetup<T>(RuntimeParts, PhantomData<fn() -> T>);
 
-/// Everything that is needed to start an [`EntityRuntime`].
-pub(super) struct EntityOptions {
+/// A factory parameter for the built-in modules that store calls, but have no entities of their own.
+pub(super) struct CallStore(pub(super) Opaque<EntityRuntime>);
+
+/// The parts of [`EntitySetup`] that don't depend on the state type.
+struct RuntimeParts {
     table: State<EntityTable>,
     context: Context,
     class: StateClass,
@@ -69,19 +42,13 @@ pub(super) struct EntityOptions {
     rows: Option<Arc<ShardStore>>,
     dispatcher: Option<Arc<Dispatcher>>,
     topics: Arc<BroadcastHub>,
-    store_timeout: Duration,
-    idle: Option<Duration>,
-    memory: u64,
-    max_wait: Duration,
-    max_loads: u16,
-    reminder_rate: u32,
 }
 
 /// Default idle timeout for durable entities.
 const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// Returns a [`StateFactory`] that creates an empty entity table for each instance.
-pub(super) fn state_factory<T: EntityState>(parameter: StateParameter, versions: Versions<T>) -> StateFactory {
+fn state_factory<T: EntityState>(parameter: StateParameter, versions: Versions<T>) -> StateFactory {
     erased_state_factory(parameter, TypeId::of::<T>(), Arc::new(versions))
 }
 
@@ -89,47 +56,40 @@ fn erased_state_factory(parameter: StateParameter, state_type: TypeId, codec: Ar
     let described = Arc::clone(&codec);
     let schema = Arc::new(move || Some(described.schema().clone()));
     let table_codec = Arc::clone(&codec);
-    let make = Arc::new(move || {
-        let table = Arc::new(EntityTable::new(Arc::clone(&table_codec), parameter));
+    let make = Arc::new(move |limits| {
+        let table = Arc::new(EntityTable::new(Arc::clone(&table_codec), parameter, limits));
         ErasedState::of(Arc::clone(&table), Some(table))
     });
-    StateFactory { parameter, entity_type: Some(state_type), versions: Some(codec), make, schema }
+    StateFactory {
+        parameter,
+        entity_type: Some(state_type),
+        versions: Some(codec),
+        limits: EntityLimits::default(),
+        make,
+        schema,
+    }
 }
 
 impl Module {
     /// Declares the version history of the module's entity state, along with the upgrades between versions.
     ///
-    /// See [`Versions`] for details. The module fails to start unless its factory has an [`Entities`],
-    /// [`Durable`](crate::Durable) or [`DurableMap`](crate::DurableMap) parameter with the state type `T`.
+    /// See [`Versions`] for details. The module fails to start unless its entities have the state type `T`.
     #[must_use]
     pub fn versions<T: EntityState>(mut self, versions: Versions<T>) -> Self {
         self.declare_versions::<T>(format!(".versions({versions:?})"));
         for state in self.states.iter_mut().filter(|state| state.entity_type == Some(TypeId::of::<T>())) {
-            *state = state_factory(state.parameter, versions.clone());
+            *state = StateFactory { limits: state.limits, ..state_factory(state.parameter, versions.clone()) };
         }
         self
     }
-}
 
-impl<T: EntityState> Parameter for Entities<T> {
-    fn declare(requirements: &mut Requirements) {
-        requirements.states.push(state_factory(StateParameter::Entities, Versions::<T>::default()));
-    }
-
-    fn take(inputs: &mut FactoryInputs) -> Self {
-        Self { options: EntityOptions::take(inputs), _state: PhantomData }
-    }
-}
-
-impl<T: EntityState> Entities<T> {
     /// Sets the timeout for loading or saving an entity. Defaults to 10 seconds.
     ///
     /// A save that times out may still be committed. The next call reloads the entity from the store and sees the
     /// actual outcome.
     #[must_use]
-    pub fn store_timeout(mut self, limit: Duration) -> Self {
-        self.options.store_timeout = limit;
-        self
+    pub fn store_timeout(self, limit: Duration) -> Self {
+        self.limit_entities("store_timeout", limit, |limits| limits.store_timeout = limit)
     }
 
     /// Sets how long an entity can go without being called before it is evicted from memory.
@@ -142,9 +102,8 @@ impl<T: EntityState> Entities<T> {
     /// In any other module, eviction **discards the entity's state**, which is useful for short-lived data such as
     /// sessions. For this reason there is no timeout by default, and entities with pending reminders are never evicted.
     #[must_use]
-    pub fn idle_timeout(mut self, after: Duration) -> Self {
-        self.options.idle = Some(after);
-        self
+    pub fn idle_timeout(self, after: Duration) -> Self {
+        self.limit_entities("idle_timeout", after, |limits| limits.idle_timeout = Some(after))
     }
 
     /// Sets the maximum amount of memory used by the module's entities on each node, in bytes. Defaults to 256 MiB.
@@ -163,9 +122,8 @@ impl<T: EntityState> Entities<T> {
     ///
     /// A shard that is moved to the node keeps all of its entities, even if that exceeds the limit.
     #[must_use]
-    pub fn memory_limit(mut self, bytes: u64) -> Self {
-        self.options.memory = bytes;
-        self
+    pub fn memory_limit(self, bytes: u64) -> Self {
+        self.limit_entities("memory_limit", bytes, |limits| limits.memory = bytes)
     }
 
     /// Sets how long a call waits for a busy entity or for a free load slot. Defaults to 5 seconds.
@@ -173,18 +131,16 @@ impl<T: EntityState> Entities<T> {
     /// A call that times out fails with `ABORTED` if it was waiting for the entity, or with `RESOURCE_EXHAUSTED` if it
     /// was waiting for a [load slot](Self::max_loads).
     #[must_use]
-    pub fn max_wait(mut self, wait: Duration) -> Self {
-        self.options.max_wait = wait;
-        self
+    pub fn max_wait(self, wait: Duration) -> Self {
+        self.limit_entities("max_wait", wait, |limits| limits.max_wait = wait)
     }
 
     /// Sets the maximum number of entities that are loaded from the store concurrently. Defaults to 256.
     ///
     /// The limit is shared by all of the module's shards on a node. A value of 0 is treated as 1.
     #[must_use]
-    pub fn max_loads(mut self, loads: u16) -> Self {
-        self.options.max_loads = loads.max(1);
-        self
+    pub fn max_loads(self, loads: u16) -> Self {
+        self.limit_entities("max_loads", loads, |limits| limits.max_loads = loads.max(1))
     }
 
     /// Sets the maximum number of reminders fired per second. Defaults to 1,000.
@@ -192,25 +148,42 @@ impl<T: EntityState> Entities<T> {
     /// The limit is shared by all of the module's shards on a node, and reminders that exceed it are delayed. A value
     /// of 0 is treated as 1.
     #[must_use]
-    pub fn reminder_rate(mut self, per_second: u32) -> Self {
-        self.options.reminder_rate = per_second.max(1);
-        self
+    pub fn reminder_rate(self, per_second: u32) -> Self {
+        self.limit_entities("reminder_rate", per_second, |limits| limits.reminder_rate = per_second.max(1))
+    }
+}
+
+impl<T: EntityState> Parameter for EntitySetup<T> {
+    fn declare(requirements: &mut Requirements) {
+        requirements.states.push(state_factory(StateParameter::Entities, Versions::<T>::default()));
     }
 
+    fn take(inputs: &mut FactoryInputs) -> Self {
+        Self(RuntimeParts::take(inputs), PhantomData)
+    }
+}
+
+impl Parameter for CallStore {
+    fn declare(requirements: &mut Requirements) {
+        requirements.states.push(state_factory(StateParameter::CallStore, Versions::<()>::default()));
+    }
+
+    fn take(inputs: &mut FactoryInputs) -> Self {
+        Self(RuntimeParts::take(inputs).start().into())
+    }
+}
+
+impl<T> EntitySetup<T> {
     /// Creates a service that dispatches each call to `methods`, along with the entity for the call's key.
-    ///
-    /// The returned [`KeyedService`] implements the service trait generated by tonic, so it can be passed to
-    /// `FooServer::new`.
-    pub fn serve<S: Send + Sync + 'static>(self, methods: S) -> KeyedService<S, T> {
-        let parts = Arc::new(KeyedParts { methods, entities: self.options.start().into() });
+    pub(super) fn serve<S: Send + Sync + 'static>(self, methods: S) -> KeyedService<S, T> {
+        let parts = Arc::new(KeyedParts { methods, entities: self.0.start().into() });
         parts.entities.service.get_or_init(|| Arc::<KeyedParts<S>>::downgrade(&parts));
         KeyedService(parts, PhantomData)
     }
 }
 
-impl EntityOptions {
-    /// Returns the default options for the instance that is being created.
-    pub(super) fn take(inputs: &mut FactoryInputs) -> Self {
+impl RuntimeParts {
+    fn take(inputs: &mut FactoryInputs) -> Self {
         let table: State<EntityTable> = State::take(inputs);
         if inputs.rows.is_some() {
             table.become_cache();
@@ -222,31 +195,26 @@ impl EntityOptions {
             rows: inputs.rows.clone(),
             dispatcher: Dispatcher::of(inputs),
             topics: Arc::clone(&inputs.topics),
-            store_timeout: Duration::from_secs(10),
-            idle: inputs.rows.is_some().then_some(DEFAULT_IDLE_TIMEOUT),
-            memory: 256 << 20,
-            max_wait: Duration::from_secs(5),
-            max_loads: 256,
-            reminder_rate: 1000,
         }
     }
 
     /// Registers the activation hook and background tasks, and returns the entities' runtime state.
-    pub(super) fn start(self) -> Arc<EntityRuntime> {
-        let Self { table, context, class, rows, topics, .. } = self;
+    fn start(self) -> Arc<EntityRuntime> {
+        let Self { table, context, class, rows, dispatcher, topics } = self;
+        let limits = table.limits;
         let schedule = Arc::clone(&table.schedule);
         let has_methods = table.has_methods();
         let model = context.shared.get::<VisibleModels>().and_then(|models| Some(models.own.as_ref()?.attach(&topics)));
         let storage = rows.clone().zip(model).map(|(rows, model)| {
-            EntityStorage::new(&context, rows, model, self.dispatcher, self.store_timeout, self.max_loads)
+            EntityStorage::new(&context, rows, model, dispatcher, limits.store_timeout, limits.max_loads)
         });
         let entities = Arc::new(EntityRuntime {
             table,
             context: context.clone(),
             storage,
-            memory: context.shared.get_or_insert_with(|| NodeMemory::new(self.memory)),
-            idle: self.idle,
-            max_wait: self.max_wait,
+            memory: context.shared.get_or_insert_with(|| NodeMemory::new(limits.memory)),
+            idle: limits.idle_timeout.or(rows.is_some().then_some(DEFAULT_IDLE_TIMEOUT)),
+            max_wait: limits.max_wait,
             service: OnceLock::new(),
             evicting: Mutex::default(),
         });
@@ -259,7 +227,7 @@ impl EntityOptions {
             maintain(Arc::clone(&maintained), Arc::clone(&topics)).boxed()
         });
         if has_methods {
-            Reminders::start(&context, schedule, Arc::clone(&entities) as _, rows, self.reminder_rate);
+            Reminders::start(&context, schedule, Arc::clone(&entities) as _, rows, limits.reminder_rate);
         }
         entities
     }
@@ -273,16 +241,10 @@ async fn maintain(entities: Arc<EntityRuntime>, topics: Arc<BroadcastHub>) -> Re
     Ok(())
 }
 
-impl<T> fmt::Debug for Entities<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Entities").field("shard", self.options.context.module()).finish_non_exhaustive()
-    }
-}
-
 /// A gRPC service backed by entities.
 ///
 /// For each call, the service looks up the entity for the request's key and passes it to the corresponding method of
-/// `S`. This type is created by [`Entities::serve`].
+/// `S`.
 #[derive(Debug)]
 pub struct KeyedService<S, T>(pub(super) Arc<KeyedParts<S>>, PhantomData<fn() -> T>);
 
@@ -293,7 +255,7 @@ pub(super) struct KeyedParts<S> {
 }
 
 impl<S, T> KeyedService<S, T> {
-    /// Returns a reference to the value that was passed to [`Entities::serve`].
+    /// Returns the value that the module's constructor has built.
     #[inline]
     pub fn methods(&self) -> &S {
         &self.0.methods

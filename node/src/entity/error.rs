@@ -133,7 +133,7 @@ impl From<QueryError> for Status {
 /// An error that occurred while loading or saving an entity.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StoreRequestError {
-    #[error("store request timed out after {0:?} (`Entities::store_timeout`)")]
+    #[error("store request timed out after {0:?} (`Module::store_timeout`)")]
     Timeout(Duration),
     #[error("{}", with_causes(&**.0))]
     Failed(BoxError),

@@ -4,7 +4,7 @@
 //! are evicted as well.
 //!
 //! **Invariant:** an entity is never evicted while a call is using it. Without a store, state is only discarded if
-//! [`Entities::idle_timeout`](super::Entities::idle_timeout) is set (INV-11).
+//! [`Module::idle_timeout`](crate::Module::idle_timeout) is set (INV-11).
 
 use std::{
     collections::VecDeque,
@@ -88,7 +88,7 @@ impl EntityRuntime {
             };
             CallError::EntityLimit(format!(
                 "`{}` cannot allocate another entity: the memory limit of {} bytes has been reached \
-                 (`Entities::memory_limit`) and {reason}",
+                 (`Module::memory_limit`) and {reason}",
                 self.context.module(),
                 self.memory.limit
             ))

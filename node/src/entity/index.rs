@@ -289,8 +289,7 @@ fn number_duplicates(values: &mut [Vec<u8>]) {
 impl Module {
     /// Adds an [`Index`] over the module's durable entities.
     ///
-    /// The module fails to start unless it is durable and its factory has an [`Entities`](crate::Entities) or
-    /// [`DurableMap`](crate::DurableMap) parameter with the state type `T`.
+    /// The module fails to start unless it has durable entities with the state type `T`.
     #[must_use]
     pub fn index<T: EntityState, V: IndexValue, I: 'static>(mut self, index: Index<T, V, I>) -> Self {
         self.data.indexes.push(IndexDefinition {

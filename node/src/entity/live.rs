@@ -57,7 +57,7 @@ impl std::fmt::Debug for EntityRuntime {
 }
 
 impl EntityRuntime {
-    /// Acquires an entity's write lock and waits for its commits, for at most [`Entities::max_wait`](super::Entities::max_wait).
+    /// Acquires an entity's write lock and waits for its commits, for at most `max_wait`.
     ///
     /// This method is cancel safe.
     pub(super) async fn lock<'a>(&self, cell: &'a EntityCell) -> Result<EntityWriteGuard<'a>, CallError> {
@@ -151,9 +151,6 @@ impl EntityRuntime {
             .storage
             .as_ref()
             .ok_or("durable modules require a store, but none is configured on this node; set `store.url`")?;
-        for hook in &storage.model.delete_hooks {
-            self.service_of(hook)?;
-        }
         let has_unsaved = self.table.cells().iter().any(|cell| cell.is_unsaved.load(Relaxed));
         storage.activate(has_unsaved).await?;
         // Drop the cache, since another owner may have modified these entities in the meantime.

@@ -9,7 +9,7 @@ use tonic::Status;
 use twox_hash::XxHash3_64;
 
 use super::{
-    durable::DurableMap,
+    entities::CallStore,
     receivers::{Receivers, Receives},
     value::Entity,
 };
@@ -40,8 +40,8 @@ const ENTRY_OVERHEAD: usize = 256;
 /// commits. Delivery happens in the background, without holding the entity's lock, and is retried until it succeeds or
 /// the call is dead-lettered. To receive its outcome instead, use [`Call::reply_to`].
 ///
-/// To obtain an outbox, add an `Outbox` parameter to the factory of a [durable](crate::Module::durable) module whose
-/// state is in the node's store. This type is cheap to clone.
+/// To obtain an outbox, add an `Outbox` parameter to the constructor of a module with durable
+/// [entities](crate::Module::entities). This type is cheap to clone.
 ///
 /// `R` declares the [`Receivers`], as in `Outbox<MailHandle>` or `Outbox<(StockHandle, PaymentHandle)>`. Sending a call
 /// to any other service is a compile error, unless the call is [untyped](Call::untyped).
@@ -206,7 +206,7 @@ impl Module {
             return None;
         }
         let name = format!("{}-outbox", self.name);
-        let mut dispatcher = Self::worker(&name, async |_: DurableMap<()>| Ok::<_, crate::BoxError>(()));
+        let mut dispatcher = Self::worker(&name, async |_: CallStore| Ok::<_, crate::BoxError>(()));
         dispatcher.delivers_for = Some(self.name.clone());
         Some(dispatcher)
     }

@@ -21,7 +21,7 @@ use outpost_proto::{
 use tonic::{Request, Response, Status};
 
 use super::{
-    durable::DurableMap,
+    entities::CallStore,
     live::EntityRuntime,
     outbox::Outbox,
     storage::{EntityStorage, PreparedChange},
@@ -46,10 +46,10 @@ impl Module {
     }
 
     pub(crate) fn built_in_queues() -> Self {
-        Self::new(QUEUES_MODULE, async |context: Context, map: DurableMap<()>, _: Outbox| {
+        Self::new(QUEUES_MODULE, async |context: Context, store: CallStore, _: Outbox| {
             let routes: Arc<OutboxRoutes> = context.shared.get().ok_or("the module has no routing table")?;
             let throttle = Throttle::start(&context);
-            Ok::<_, BoxError>(QueuesServer::new(QueueService { entities: map.0, routes, throttle }))
+            Ok::<_, BoxError>(QueuesServer::new(QueueService { entities: store.0, routes, throttle }))
         })
     }
 }

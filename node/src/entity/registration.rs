@@ -1,16 +1,19 @@
-//! [`Module::entities`], which registers an entity service without a hand-written factory.
+//! [`Module::entities`], which registers an entity service.
 
-use std::{any::TypeId, sync::Arc};
+use std::{any::TypeId, marker::PhantomData, sync::Arc};
+
+use futures_util::future::{self, BoxFuture};
 
 use super::{
-    entities::{Entities, KeyedParts, KeyedService},
+    entities::{EntitySetup, KeyedParts, KeyedService},
     value::EntityState,
 };
 use crate::{
     BoxError,
     module::{
-        FactoryInputs, Module, Parameter, Requirements, ServiceSet, Shards,
-        factory::{Constructor, Parameters},
+        FactoryInputs, Module, Parameter, Requirements, ServiceSet, Services, Shards,
+        factory::{Constructor, NoServices, Parameters},
+        services,
     },
 };
 
@@ -25,12 +28,6 @@ const DEFAULT_SHARDS: u16 = 16;
 pub enum GeneratedServers {}
 
 /// Builds the server of the service with the handle `H` from an `M` that implements its `KeyedFoo` trait.
-#[diagnostic::on_unimplemented(
-    message = "`{M}` does not implement an entity service",
-    label = "this returns a `{M}`",
-    note = "implement the generated `KeyedFoo` trait, which requires `option (outpost.v1.entities) = true;` on service \
-         `Foo`"
-)]
 pub trait EntityServer<H, M> {
     /// The state of each entity.
     type State: EntityState;
@@ -40,6 +37,154 @@ pub trait EntityServer<H, M> {
     /// Wraps the service in its server.
     fn server(service: KeyedService<M, Self::State>) -> Self::Server;
 }
+
+/// The implementation of several entity services that share their entities. `H` is a tuple of their handles.
+///
+/// Return this from the constructor of [`Module::entities`] if `M` implements more than one `KeyedFoo` trait. The
+/// module serves the listed services, of which there can be up to four.
+///
+/// ```
+/// use outpost::{Module, WithServices};
+/// # use outpost_docs::{counter::Counter, v1::CounterHandle};
+///
+/// let module = Module::entities("counter", || WithServices::<_, (CounterHandle,)>::new(Counter));
+/// ```
+#[derive(Debug)]
+pub struct WithServices<M, H>(M, PhantomData<fn() -> H>);
+
+impl<M, H> WithServices<M, H> {
+    /// Wraps a value that implements the `KeyedFoo` trait of each service in `H`.
+    pub fn new(methods: M) -> Self {
+        Self(methods, PhantomData)
+    }
+}
+
+/// A value that the constructor of [`Module::entities`] can return.
+///
+/// The compiler infers `K`, which only serves to keep the impls from overlapping.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` does not implement an entity service",
+    label = "this returns a `{Self}`",
+    note = "implement the generated `KeyedFoo` trait, which requires `option (outpost.v1.entities) = true;` on service \
+         `Foo`",
+    note = "the constructor can also be async, or return a `Result<_, E>` where `E: Into<outpost::BoxError>`"
+)]
+pub trait IntoEntityService<K>: Send + 'static {
+    /// The type that implements the `KeyedFoo` traits.
+    type Methods: Send + Sync + 'static;
+    /// The state of each entity.
+    type State: EntityState;
+    /// The generated tonic servers.
+    type Servers: ServiceSet;
+
+    /// Finishes the construction.
+    fn into_methods(self) -> BoxFuture<'static, Result<Self::Methods, BoxError>>;
+    /// Wraps the service in its servers.
+    fn servers(service: KeyedService<Self::Methods, Self::State>) -> Self::Servers;
+}
+
+/// Marks the implementation of a single service, which has the handle `H`.
+#[derive(Debug)]
+pub struct Single<H>(PhantomData<H>);
+/// Marks a [`WithServices`].
+#[derive(Debug)]
+pub struct Listed;
+/// Marks a `Result`.
+#[derive(Debug)]
+pub struct Fallible<K>(PhantomData<K>);
+/// Marks a future.
+#[derive(Debug)]
+pub struct Async<K>(PhantomData<K>);
+
+impl<H, M: Send + Sync + 'static> IntoEntityService<Single<H>> for M
+where
+    GeneratedServers: EntityServer<H, M>,
+{
+    type Methods = M;
+    type State = <GeneratedServers as EntityServer<H, M>>::State;
+    type Servers = <GeneratedServers as EntityServer<H, M>>::Server;
+
+    fn into_methods(self) -> BoxFuture<'static, Result<M, BoxError>> {
+        Box::pin(future::ok(self))
+    }
+
+    fn servers(service: KeyedService<M, Self::State>) -> Self::Servers {
+        <GeneratedServers as EntityServer<H, M>>::server(service)
+    }
+}
+
+impl<K, S: IntoEntityService<K>, E: Into<BoxError> + Send + 'static> IntoEntityService<Fallible<K>> for Result<S, E> {
+    type Methods = S::Methods;
+    type State = S::State;
+    type Servers = S::Servers;
+
+    fn into_methods(self) -> BoxFuture<'static, Result<S::Methods, BoxError>> {
+        match self {
+            Ok(service) => service.into_methods(),
+            Err(error) => Box::pin(future::err(error.into())),
+        }
+    }
+
+    fn servers(service: KeyedService<S::Methods, S::State>) -> S::Servers {
+        S::servers(service)
+    }
+}
+
+impl<K, S: IntoEntityService<K>, F: Future<Output = S> + Send + 'static> IntoEntityService<Async<K>> for F {
+    type Methods = S::Methods;
+    type State = S::State;
+    type Servers = S::Servers;
+
+    fn into_methods(self) -> BoxFuture<'static, Result<S::Methods, BoxError>> {
+        Box::pin(async move {
+            let methods = self.await.into_methods();
+            methods.await
+        })
+    }
+
+    fn servers(service: KeyedService<S::Methods, S::State>) -> S::Servers {
+        S::servers(service)
+    }
+}
+
+/// The type of `services(first).and(second)..`, given the type of the list so far and the remaining handles.
+macro_rules! server_list {
+    ($list:ty) => { $list };
+    ($list:ty, $next:ident $(, $rest:ident)*) => {
+        server_list!(Services<$list, <GeneratedServers as EntityServer<$next, M>>::Server> $(, $rest)*)
+    };
+}
+
+macro_rules! with_services {
+    ($first:ident $(, $other:ident)*) => {
+        impl<M, T, $first $(, $other)*> IntoEntityService<Listed> for WithServices<M, ($first, $($other),*)>
+        where
+            Self: 'static,
+            M: Send + Sync + 'static,
+            T: EntityState,
+            GeneratedServers: EntityServer<$first, M, State = T> $(+ EntityServer<$other, M, State = T>)*,
+        {
+            type Methods = M;
+            type State = T;
+            type Servers =
+                server_list!(Services<<GeneratedServers as EntityServer<$first, M>>::Server, NoServices> $(, $other)*);
+
+            fn into_methods(self) -> BoxFuture<'static, Result<M, BoxError>> {
+                Box::pin(future::ok(self.0))
+            }
+
+            fn servers(service: KeyedService<M, T>) -> Self::Servers {
+                services(<GeneratedServers as EntityServer<$first, M>>::server(service.clone()))
+                    $(.and(<GeneratedServers as EntityServer<$other, M>>::server(service.clone())))*
+            }
+        }
+    };
+}
+
+with_services!(A);
+with_services!(A, B);
+with_services!(A, B, C);
+with_services!(A, B, C, D);
 
 /// A tuple of parameters that is taken as one.
 struct ParameterList<P>(P);
@@ -55,16 +200,20 @@ impl<P: Parameters<FactoryInputs> + Send> Parameter for ParameterList<P> {
 }
 
 impl Module {
-    /// Creates a module that serves an entity service.
+    /// Creates a module of entities (virtual actors), each of which is identified by a key and has its own state.
     ///
-    /// `constructor` returns a value that implements the service's generated `KeyedFoo` trait. It runs once per shard,
-    /// and can take the same parameters as a [factory](Module::new). Their types are inferred from how they are used.
+    /// Add `option (outpost.v1.entities) = true;` to the service definition. For a service named `Foo`, `outpost-build`
+    /// then generates a `KeyedFoo` trait whose methods receive the [`Entity`](crate::Entity) for the request's key.
     ///
-    /// The module is [durable](Module::durable) and has 16 shards, unless you call [`state`](Module::state) or
-    /// [`sharded`](Module::sharded).
+    /// `constructor` returns a value that implements this trait, or a [`WithServices`] if the value implements several.
+    /// It can be async, and can return a `Result`. It runs once per shard, and takes the same parameters as a
+    /// [factory](Module::new), except for a [`State`](crate::State). Their types are inferred from how they are used.
     ///
-    /// Use [`Module::new`] with an [`Entities`] parameter instead if the setup is async or can fail, if one type
-    /// implements several services, or to change settings such as the [idle timeout](Entities::idle_timeout).
+    /// The entities are durable: they are loaded from the store on first use, and every change is committed before the
+    /// response is sent. To keep them in memory instead, call [`state`](Module::state) with
+    /// [`StateClass::Ephemeral`](crate::StateClass::Ephemeral).
+    ///
+    /// The module has 16 shards, unless you call [`sharded`](Module::sharded) or [`unsharded`](Module::unsharded).
     ///
     /// # Examples
     ///
@@ -92,24 +241,42 @@ impl Module {
     ///
     /// let module = Module::entities("counter", |changes| Counter { changes });
     /// ```
-    pub fn entities<C, P, H, T>(name: &str, constructor: C) -> Self
+    ///
+    /// A constructor that can fail, and a shorter [idle timeout](Module::idle_timeout):
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use outpost::prelude::*;
+    /// # use outpost_docs::counter::Counter;
+    /// # async fn check_license() -> Result<(), BoxError> { Ok(()) }
+    ///
+    /// async fn new() -> Result<Counter, BoxError> {
+    ///     check_license().await?;
+    ///     Ok(Counter)
+    /// }
+    ///
+    /// let module = Module::entities("counter", new).idle_timeout(Duration::from_secs(60));
+    /// ```
+    pub fn entities<C, P, S, K>(name: &str, constructor: C) -> Self
     where
-        C: Constructor<P, Output: Send + Sync + 'static>,
+        C: Constructor<P, Output = S>,
         P: Parameters<FactoryInputs> + Send + 'static,
-        T: EntityState,
-        GeneratedServers: EntityServer<H, C::Output, State = T>,
+        S: IntoEntityService<K>,
+        K: 'static,
     {
         let constructor = Arc::new(constructor);
-        let factory = move |entities: Entities<T>, parameters: ParameterList<P>| {
+        let factory = move |entities: EntitySetup<S::State>, parameters: ParameterList<P>| {
             let constructor = Arc::clone(&constructor);
             // The node's message size limits only apply to a server that is built inside the future.
             async move {
-                let service = entities.serve(constructor.construct(parameters.0));
-                Ok::<_, BoxError>(<GeneratedServers as EntityServer<H, C::Output>>::server(service))
+                let methods = constructor.construct(parameters.0).into_methods();
+                Ok::<_, BoxError>(S::servers(entities.serve(methods.await?)))
             }
         };
-        let mut module = Self::new(name, factory).durable_by_default(Shards::new(DEFAULT_SHARDS));
-        module.data.service_type = Some(TypeId::of::<KeyedParts<C::Output>>());
+        let mut module = Self::new(name, factory);
+        module.sharding = Some(Shards::new(DEFAULT_SHARDS));
+        module.data.service_type = Some(TypeId::of::<KeyedParts<S::Methods>>());
         module
     }
 }

@@ -187,7 +187,7 @@ impl Snapshot for EntityTable {
 
     async fn restore(&self, from: &mut SnapshotReader) -> Result<(), BoxError> {
         if from.take(MAGIC.len()).await?.as_deref() != Some(MAGIC) {
-            return Err("invalid snapshot header: the state was not written by `Entities`".into());
+            return Err("invalid snapshot header: the state was not written by a module with entities".into());
         }
         self.cells().retain(|_| false);
         self.schedule.retain(&|_| false);
@@ -245,7 +245,7 @@ mod tests {
     use super::*;
     use crate::{
         entity::{Entity, Versions},
-        module::StateParameter,
+        module::{EntityLimits, StateParameter},
         state::snapshot::ErasedState,
     };
 
@@ -253,7 +253,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn snapshot_preserves_non_json_values_and_reports_a_stuck_entity() {
-        let table = Arc::new(EntityTable::new(Arc::new(Versions::<Grid>::default()), StateParameter::Entities));
+        let versions = Arc::new(Versions::<Grid>::default());
+        let table = Arc::new(EntityTable::new(versions, StateParameter::Entities, EntityLimits::default()));
         let state = Grid::from([((1, 2), f64::INFINITY), ((3, 4), 0.1 + 0.2)]);
         table.cells().insert(
             Key::new("ada"),

@@ -219,7 +219,7 @@ impl EntityStorage {
             self.outage_error().unwrap_or_else(|| {
                 CallError::EntityLimit(format!(
                     "timed out after {max_wait:?} waiting to load entity {key:?}: the limit of {} concurrent loads has \
-                     been reached (`Entities::max_loads`)",
+                     been reached (`Module::max_loads`)",
                     self.loads.limit
                 ))
             })

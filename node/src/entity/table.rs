@@ -31,7 +31,7 @@ use crate::{
         entity_admin::{EntityAdmin, Import},
         inbox::CommandQueue,
     },
-    module::StateParameter,
+    module::{EntityLimits, StateParameter},
 };
 
 pub(super) struct EntityTable {
@@ -39,6 +39,7 @@ pub(super) struct EntityTable {
     pub(super) schedule: Arc<Schedule>,
     pub(super) imports: CommandQueue<Import>,
     pub(super) codec: Arc<dyn StateCodec>,
+    pub(super) limits: EntityLimits,
     parameter: StateParameter,
     /// Whether the table is only a cache in front of the store. If so, snapshots omit its entities.
     is_cache: AtomicBool,
@@ -137,12 +138,12 @@ impl Eq for CellByKey {}
 /// Only needed to satisfy the bounds of `Snapshot`. A module's table is created by its `StateFactory`.
 impl Default for EntityTable {
     fn default() -> Self {
-        Self::new(Arc::new(Versions::<()>::default()), StateParameter::Entities)
+        Self::new(Arc::new(Versions::<()>::default()), StateParameter::Entities, EntityLimits::default())
     }
 }
 
 impl EntityTable {
-    pub(super) fn new(codec: Arc<dyn StateCodec>, parameter: StateParameter) -> Self {
+    pub(super) fn new(codec: Arc<dyn StateCodec>, parameter: StateParameter, limits: EntityLimits) -> Self {
         // Keys are chosen by callers, so use a random seed to resist HashDoS attacks.
         #[expect(clippy::mutable_key_type, reason = "only the key is hashed, and it never changes")]
         let all = HashSet::with_hasher(FixedState::with_seed(rand::random()));
@@ -160,6 +161,7 @@ impl EntityTable {
             schedule: Arc::default(),
             imports: CommandQueue::default(),
             codec,
+            limits,
             parameter,
             is_cache: AtomicBool::new(false),
         }
@@ -173,11 +175,9 @@ impl EntityTable {
         self.is_cache.load(Relaxed)
     }
 
-    /// Returns `true` if the table backs [`Entities`](super::Entities) rather than a durable value.
-    ///
-    /// Reminders and cached responses are only supported for entities, because durable values have no methods.
+    /// Returns `true` if the table holds entities that have methods, and can therefore have reminders.
     pub(super) fn has_methods(&self) -> bool {
-        !self.parameter.needs_store()
+        self.parameter == StateParameter::Entities
     }
 
     #[inline]

@@ -281,7 +281,7 @@ impl EntityCall<'_> {
             if let Some(outage) = self.entities.outage_error() {
                 return outage;
             }
-            let text = self.busy_message(&format!("timed out after {wait:?} (`Entities::max_wait`)"));
+            let text = self.busy_message(&format!("timed out after {wait:?} (`Module::max_wait`)"));
             self.entities.context.tasks.supervisor().report(Incident::EntityBusy, "", &text);
             CallError::EntityBusy(text)
         })

@@ -108,9 +108,8 @@ impl<M: Name + Default + 'static> Broadcast<M> {
 
     /// Sends a message to all subscribers of `key`, without waiting for them to receive it.
     ///
-    /// When called from a method that can modify an entity, or from a durable value's `update`, the message is held
-    /// back until the change commits. If the method fails, the message is discarded. If the commit fails, subscribers
-    /// receive a [`Gap`] instead.
+    /// When called from a method that can modify an entity, the message is held back until the change commits. If the
+    /// method fails, the message is discarded. If the commit fails, subscribers receive a [`Gap`] instead.
     ///
     /// # Errors
     /// Returns `RESOURCE_EXHAUSTED` if the encoded message is larger than 1 MiB.

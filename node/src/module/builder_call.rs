@@ -16,6 +16,8 @@ pub(crate) enum ModuleOption {
     Host,
     Prefix,
     Origins,
+    /// The entity limit that the named builder method sets.
+    EntityLimit(&'static str),
     /// The routing rule for the named method.
     Routing(String),
 }

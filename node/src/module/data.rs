@@ -96,22 +96,13 @@ pub(crate) struct DeleteHook {
 
 debug_fields!(DeleteHook { service_name });
 
-impl DeleteHook {
-    pub(crate) fn wrong_service_error(&self) -> String {
-        format!(
-            "`on_delete` is a method of `{}`, but must belong to the type that serves the module's entities",
-            self.service_name
-        )
-    }
-}
-
 /// The options of a module that concern queries and prefix deletions.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DataOptions {
     pub(crate) indexes: Vec<IndexDefinition>,
     pub(crate) collections: Vec<CollectionDefinition>,
     pub(crate) delete_hooks: Vec<DeleteHook>,
-    /// The [`DeleteHook::service_type`] that the module serves, if that is known before its factory runs.
+    /// The [`DeleteHook::service_type`] that the module serves, if it has entities.
     pub(crate) service_type: Option<TypeId>,
     /// Names of the other modules that may query this module's entities.
     pub(crate) readers: Vec<String>,
@@ -133,9 +124,11 @@ impl DataOptions {
             } else if !seen.insert((option, name)) {
                 format!("`{name}` is declared twice; give each one a different name")
             } else if stored.is_none() {
-                format!("`{name}` requires durable state; use `Entities` with `.durable()`, or use a `DurableMap`")
+                format!(
+                    "`{name}` requires durable state; create the module with `Module::entities` and keep it durable"
+                )
             } else if stored != Some(state_type.id) {
-                format!("`{name}` is declared for `{}`, but the factory takes a different type", state_type.name)
+                format!("`{name}` is declared for `{}`, but the entities have a different type", state_type.name)
             } else {
                 continue;
             };
@@ -154,8 +147,12 @@ impl DataOptions {
             let state_type = hook.state_type;
             if stored != Some(state_type.id) {
                 errors.push(("on_delete", format!("the hook requires durable entities of type `{}`", state_type.name)));
-            } else if self.service_type.is_some_and(|served| served != hook.service_type) {
-                errors.push(("on_delete", hook.wrong_service_error()));
+            } else if self.service_type != Some(hook.service_type) {
+                let problem = format!(
+                    "`on_delete` is a method of `{}`, but must belong to the type that serves the module's entities",
+                    hook.service_name
+                );
+                errors.push(("on_delete", problem));
             }
         }
         if stored.is_none() && !self.readers.is_empty() {

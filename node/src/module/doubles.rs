@@ -28,6 +28,12 @@ impl Module {
         }
     }
 
+    /// Makes a module of entities in-memory and unsharded, without conflicting with builder calls that say otherwise.
+    pub(crate) fn clear_entity_defaults(&mut self) {
+        self.state = Some(StateClass::Ephemeral);
+        self.sharding = None;
+    }
+
     /// Disables direct calls to the module's services, so that every call is encoded.
     pub(crate) fn encode_all_calls(&mut self) {
         let build = Arc::clone(&self.factory.build);

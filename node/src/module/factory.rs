@@ -69,10 +69,9 @@ pub struct FactoryInputs {
 
 /// A type that can be used as a factory parameter.
 ///
-/// This trait is implemented for generated handles, [`Config`], [`State`], [`Entities`](crate::Entities),
-/// [`Durable`](crate::Durable), [`DurableMap`](crate::DurableMap), [`Outbox`](crate::Outbox), [`Topic`](crate::Topic),
-/// [`JobQueue`](crate::JobQueue), [`Queries`](crate::Queries), [`PrefixDeleter`](crate::PrefixDeleter), [`Broadcast`],
-/// [`Resource`] and [`Context`].
+/// This trait is implemented for generated handles, [`Config`], [`State`], [`Outbox`](crate::Outbox),
+/// [`Topic`](crate::Topic), [`JobQueue`](crate::JobQueue), [`Queries`](crate::Queries),
+/// [`PrefixDeleter`](crate::PrefixDeleter), [`Broadcast`], [`Resource`] and [`Context`].
 ///
 /// `S` is the source that the parameter is extracted from. Functions passed to [`App::provide`](crate::App::provide)
 /// and [`App::command`](crate::App::command) do not belong to a module, so they use a different source and accept a
@@ -81,13 +80,11 @@ pub struct FactoryInputs {
     message = "`{Self}` cannot be used as a parameter of this function",
     label = "this function takes a `{Self}`",
     note = "a module factory can take generated handles (such as `CartHandle`), `outpost::Config<T>`, \
-         `outpost::State<T>` where `T: Snapshot`, `outpost::Entities<T>`, \
-         `outpost::Durable<T>`, `outpost::DurableMap<T>`, `outpost::Outbox<H>`, `outpost::Topic<M>`, \
+         `outpost::State<T>` where `T: Snapshot`, `outpost::Outbox<H>`, `outpost::Topic<M>`, \
          `outpost::JobQueue<H>`, `outpost::Queries<T>`, `outpost::PrefixDeleter`, `outpost::Broadcast<M>`, \
          `outpost::Resource<T>` and `outpost::Context`",
     note = "the `T` of a `Config<T>` must implement `Clone`, `Serialize` and `Deserialize`",
-    note = "a stored `T` must implement `Clone`, `Default`, `Serialize` and `Deserialize`, and `M` must be a protobuf \
-         message that implements `prost::Name`",
+    note = "`M` must be a protobuf message that implements `prost::Name`",
     note = "a resource factory can take `Config<T>`, `Resource<T>` or `Metrics`, and a command can take `Resource<T>` or \
          `Arguments`"
 )]
@@ -203,7 +200,7 @@ pub trait AsyncFunction<P>: Send + Sync + 'static {
     fn call_with(&self, parameters: P) -> BoxFuture<'static, Result<Self::Built, BoxError>>;
 }
 
-/// A function that builds a value from factory parameters, and cannot fail. `P` is the tuple of its parameter types.
+/// A function that builds a value from factory parameters. `P` is the tuple of its parameter types.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a constructor",
     note = "pass a function or closure that returns the implementation of the service, such as `|| Counter` or \

@@ -83,7 +83,7 @@ impl Module {
             let readable = owners.iter().filter(|owner| owner.data.readers.contains(&self.name)).count();
             let problem = match owners.first() {
                 None => {
-                    format!("no durable module has entities of type `{name}`; register their module with `.durable()`")
+                    format!("no durable module has entities of type `{name}`; register them with `Module::entities`")
                 }
                 Some(owner) if readable == 0 => format!(
                     "entities of type `{name}` are private to module `{}`; call one of its methods, or register it with \
@@ -142,7 +142,7 @@ pub enum ProgramError {
     /// A module's factory has a state parameter, but the module's state class does not allow state to be transferred
     /// during a move.
     #[error(
-        "module `{module}` takes `State` or `Entities`, but `{declaration}` would discard that state when the module \
+        "module `{module}` has a `State` or entities, but `{declaration}` would discard that state when the module \
          moves; remove `{declaration}`"
     )]
     StateNotTransferred {
@@ -165,9 +165,9 @@ pub enum ProgramError {
          `.replicated(..)` or `.on_every_node()`"
     )]
     ReplicatedWithState(ModuleName),
-    /// A module's factory takes more than one state parameter.
+    /// A module has more than one `State`, or both a `State` and entities.
     #[error(
-        "the factory for module `{0}` takes more than one state parameter (`State`, `Entities`, `Durable`, etc.); \
+        "module `{0}` has more than one `State`, or both a `State` and entities; \
          combine them into one type or split the module in two"
     )]
     MultipleStates(ModuleName),

@@ -55,7 +55,7 @@ impl Module {
     ///
     /// Methods marked with `option (outpost.v1.internal) = true;` remain private.
     ///
-    /// The application fails to start if a public module subscribes to events or takes [`Entities`](crate::Entities),
+    /// The application fails to start if a public module subscribes to events or has [entities](Module::entities),
     /// because clients could then forge an event or trigger a reminder by calling its method directly. Such modules
     /// must list their public methods explicitly.
     ///

@@ -21,14 +21,14 @@ pub enum StateClass {
     None,
     /// The state moves with the module, but is lost if its node crashes.
     ///
-    /// This is the default if the factory takes [`State`](crate::State) or [`Entities`](crate::Entities). If it takes
-    /// neither, only the cached responses of the module's `DEDUPE` methods are transferred.
+    /// This is the default if the factory takes [`State`](crate::State). If it doesn't,
+    /// only the cached responses of the module's `DEDUPE` methods are transferred.
     Ephemeral,
     /// The state is persisted in a database. Acknowledged changes survive a crash, and writes from a stale owner or
     /// another cluster are rejected.
     ///
-    /// [`Entities`](crate::Entities), [`Durable`](crate::Durable) and [`DurableMap`](crate::DurableMap) are persisted
-    /// in the node's store. A module that uses its own database must fence its writes with
+    /// This is the default for [entities](crate::Module::entities), which are persisted in the node's
+    /// store. A module that uses its own database must fence its writes with
     /// [`Context::fence`](crate::Context::fence). Such a module can also take a [`State`](crate::State), which moves
     /// with the module but is lost in a crash, making it suitable for a cache.
     Durable,

@@ -8,7 +8,7 @@ use std::{
 use parking_lot::Mutex;
 
 use super::App;
-use crate::module::ServiceSet;
+use crate::module::{Module, ServiceSet};
 pub use crate::{
     machine::NetworkSwitch,
     module::factory::NoServices,
@@ -40,6 +40,13 @@ pub fn set_clock_offset(app: &mut App, offset_ms: tokio::sync::watch::Sender<u64
 /// Injects faults between the node and its store. The faults can be changed while the node is running.
 pub fn set_store_faults(app: &mut App, faults: Arc<Mutex<StoreFaults>>) {
     app.store_faults = faults;
+}
+
+/// Makes a new module of entities in-memory and unsharded, while still letting a test choose its class and shards.
+#[must_use]
+pub fn clear_entity_defaults(mut module: Module) -> Module {
+    module.clear_entity_defaults();
+    module
 }
 
 /// Forces local calls to be encoded and decoded as if they were remote.

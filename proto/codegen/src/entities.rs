@@ -72,7 +72,7 @@ pub(crate) fn items(generated: &GeneratedNames, methods: &[Method]) -> Vec<Item>
 
         #[allow(clippy::needless_borrow)]
         #[async_trait]
-        impl<T: ::outpost::EntityState, M: #keyed<State = T>> #service_trait for ::outpost::KeyedService<M, T> {
+        impl<T: ::outpost::EntityState, M: #keyed<State = T>> #service_trait for ::outpost::codegen::KeyedService<M, T> {
             #(#served)*
         }
     };
@@ -86,9 +86,9 @@ fn entity_server(GeneratedNames { server, keyed_trait, handle_mod, handle, .. }:
             for ::outpost::codegen::GeneratedServers
         {
             type State = M::State;
-            type Server = #server<::outpost::KeyedService<M, M::State>>;
+            type Server = #server<::outpost::codegen::KeyedService<M, M::State>>;
 
-            fn server(service: ::outpost::KeyedService<M, M::State>) -> Self::Server {
+            fn server(service: ::outpost::codegen::KeyedService<M, M::State>) -> Self::Server {
                 #server::new(service)
             }
         }
@@ -121,7 +121,7 @@ fn keyless_adapter(keyed: &Ident, method: &Method) -> TokenStream {
     quote! {
         #stream_type
         async fn #ident(#receiver, request: tonic::Request<#request>) -> ::outpost::codegen::CallResult<#response> {
-            let methods = ::outpost::KeyedService::<M, T>::methods(&self);
+            let methods = ::outpost::codegen::KeyedService::<M, T>::methods(&self);
             <M as #keyed>::#ident(methods, request.into_inner()).await.map(::tonic::Response::new)
         }
     }

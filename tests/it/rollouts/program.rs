@@ -11,14 +11,14 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, BoxError, Context, Cron, Durable, Entities, Entity, EntityState, Module, Shards, Topic};
+use outpost::{App, BoxError, Context, Cron, Entity, EntityState, Module, Shards, StateClass, Topic};
 use outpost_proto::admin::v1::TreeRequest;
 use outpost_testkit::{Setup, TestCluster, until};
 use outpost_tests::rollout::{
     Added, Step, Total,
-    account_server::{AccountCall, AccountServer, KeyedAccount},
+    account_server::{AccountCall, KeyedAccount},
     audit_server::{Audit, AuditServer},
-    extra_server::{Extra, ExtraServer},
+    extra_server::KeyedExtra,
 };
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
@@ -142,16 +142,10 @@ fn check_presence(method: Method) -> Result<(), Status> {
 }
 
 fn accounts<T: Balance>(release: Release) -> Module {
-    let serve = move |accounts: Entities<T>, added| {
-        let methods = Accounts { added, peek: release.peek, state: PhantomData::<T> };
-        std::future::ready(Ok::<_, BoxError>(AccountServer::new(accounts.serve(methods))))
-    };
+    let new = move |added| Accounts { added, peek: release.peek, state: PhantomData::<T> };
     let module = match release.is_in_memory {
-        true => Module::new("accounts", move |accounts: Entities<T>| serve(accounts, None)),
-        false => {
-            Module::new("accounts", move |accounts: Entities<T>, added: Topic<Added>| serve(accounts, Some(added)))
-                .durable()
-        }
+        true => Module::entities("accounts", move || new(None)).state(StateClass::Ephemeral),
+        false => Module::entities("accounts", move |added: Topic<Added>| new(Some(added))),
     };
     module.sharded(Shards::new(4))
 }
@@ -194,13 +188,14 @@ fn audit(release: Release, shared: &Arc<Shared>) -> Module {
     Module::new("audit", new).stateless().public_methods(["Ping"])
 }
 
-struct Counter(Durable<u64>);
+struct Counter;
 
-#[tonic::async_trait]
-impl Extra for Counter {
-    async fn count(&self, _: Request<Step>) -> Result<Response<Total>, Status> {
-        let count = self.0.update(|count| std::mem::replace(count, *count + 1) + 1).await?;
-        Ok(Response::new(Total { count, label: String::new() }))
+impl KeyedExtra for Counter {
+    type State = u64;
+
+    async fn count(&self, count: &mut Entity<u64>, _: Step) -> Result<Total, Status> {
+        **count += 1;
+        Ok(Total { count: **count, label: String::new() })
     }
 }
 
@@ -241,8 +236,7 @@ fn app(shared: &Arc<Shared>) -> App {
     if !release.has_extra {
         return app;
     }
-    let extra = async |count: Durable<u64>| Ok::<_, BoxError>(ExtraServer::new(Counter(count)));
-    app.add(Module::new("extra", extra).descriptors(descriptors))
+    app.add(Module::entities("extra", || Counter).unsharded().descriptors(descriptors))
 }
 
 pub(super) async fn start(setup: Setup, release: Release) -> (TestCluster, Arc<Shared>) {

@@ -92,7 +92,7 @@ async fn subscriber_cannot_skip_its_retirement_by_leaving_with_its_module() {
 async fn last_node_with_a_module_does_not_wait_to_hand_it_over() {
     let setup = nodes(1).set("node.stop_timeout", "10m");
     let (mut cluster, shared) = start(setup, Release { has_extra: true, ..release(1, Method::Absent) }).await;
-    cluster.handle::<ExtraHandle>("n1").count(step("")).await.unwrap();
+    cluster.handle::<ExtraHandle>("n1").count(step("ada")).await.unwrap();
     *shared.release.lock().unwrap() = release(2, Method::Absent);
     cluster.add("n2").await;
     timeout(Duration::from_secs(30), cluster.stop("n1")).await.expect("shutdown should not wait to move `extra`");

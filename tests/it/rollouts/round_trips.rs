@@ -216,7 +216,7 @@ async fn module_is_added_and_removed() {
     let mut rollout = Rollout::start(FIRST).await;
     for expected in [1, 2] {
         rollout.roll_to(with_extra).await;
-        let total = rollout.cluster.handle::<ExtraHandle>("n1").count(step("")).await.unwrap();
+        let total = rollout.cluster.handle::<ExtraHandle>("n1").count(step("ada")).await.unwrap();
         assert_eq!(total.get_ref().count, expected, "the state should be retained in the store");
         rollout.roll_to(FIRST).await;
     }

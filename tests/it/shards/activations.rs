@@ -2,11 +2,10 @@
 
 use std::sync::atomic::AtomicUsize;
 
-use outpost::{BoxError, Context, Entities, Shards};
-use outpost_tests::keyed::v1::counter_server::CounterServer;
+use outpost::{BoxError, Context, Shards};
+use outpost_tests::keyed::IdleCounter;
 
 use super::*;
-use crate::rollouts::Unserved;
 
 /// The current and peak number of concurrently running hooks.
 #[derive(Default)]
@@ -20,7 +19,7 @@ struct HookCounts {
 async fn activations_are_limited_without_timing_out() {
     let counts = Arc::new(HookCounts::default());
     let shared = Arc::clone(&counts);
-    let factory = move |ctx: Context, _: Entities<i64>| {
+    let factory = move |ctx: Context| {
         let counts = Arc::clone(&shared);
         ctx.on_activate(move |_| {
             let counts = Arc::clone(&counts);
@@ -31,10 +30,14 @@ async fn activations_are_limited_without_timing_out() {
                 Ok::<_, BoxError>(())
             }
         });
-        async { Ok::<_, BoxError>(CounterServer::new(Unserved)) }
+        IdleCounter::<i64>::default()
     };
     let setup = nodes(1).set("node.start_timeout", "1s");
-    let cluster = setup.start(move || app(Module::new("counter", factory.clone()).sharded(Shards::default()))).await;
+    let cluster = setup
+        .start(move || {
+            app(Module::entities("counter", factory.clone()).state(StateClass::Ephemeral).sharded(Shards::default()))
+        })
+        .await;
     wait_serving(&cluster, "counter", |it| it.shards.len() == 256).await;
     assert_eq!(counts.max.load(SeqCst), 8);
     let events = cluster.events("counter").await;

@@ -23,7 +23,7 @@ async fn dead(cluster: &TestCluster, count: u64) -> Vec<Delivery> {
 #[tokio::test]
 async fn failing_reminder_is_retried_then_dead_lettered() {
     let setup = with_store(2).set("delivery.max_attempts", "2").set("metrics.listen", "127.0.0.1:0");
-    let (mut cluster, counters, rig) = start(setup, PLAIN, Module::durable).await;
+    let (mut cluster, counters, rig) = start(setup, PLAIN, STORED).await;
     rig.refusals.store(1, SeqCst);
     counters.add(reminded(add("eve", 1))).await.unwrap();
     wait_for_deliveries(&cluster, "counter", |list| list.total == 0).await;
@@ -54,7 +54,7 @@ async fn failing_reminder_is_retried_then_dead_lettered() {
 #[tokio::test]
 async fn dead_letters_can_be_managed_while_a_crashed_node_is_down() {
     let setup = with_store(3).set("delivery.max_attempts", "1");
-    let (mut cluster, counters, rig) = start(setup, PLAIN, Module::durable).await;
+    let (mut cluster, counters, rig) = start(setup, PLAIN, STORED).await;
     cluster.move_module("counter", "n1").await;
     rig.refusals.store(1, SeqCst);
     counters.add(reminded(add("ada", 1))).await.unwrap();
@@ -66,7 +66,7 @@ async fn dead_letters_can_be_managed_while_a_crashed_node_is_down() {
 
 #[tokio::test]
 async fn panicking_reminder_rolls_back_without_restart() {
-    let cases: [Register; 2] = [Module::durable, |it| it];
+    let cases: [Register; 2] = [STORED, |it| it];
     for register in cases {
         let (cluster, counters, _) = start(nodes(1).set("delivery.max_attempts", "3"), PLAIN, register).await;
         let epoch = wait_serving(&cluster, "counter", |_| true).await.epoch;
@@ -82,7 +82,7 @@ async fn panicking_reminder_rolls_back_without_restart() {
 
 #[tokio::test]
 async fn reminder_interrupted_by_two_crashes_is_dead_lettered() {
-    let (mut cluster, counters, rig) = start(nodes(1), PLAIN, Module::durable).await;
+    let (mut cluster, counters, rig) = start(nodes(1), PLAIN, STORED).await;
     rig.calls.shut(true);
     // The reminders are refused until the restart, after which both are due at once.
     rig.refusals.store(usize::MAX, SeqCst);

@@ -14,14 +14,14 @@ mod servers;
 mod urls;
 mod values;
 
-use outpost::{Entities, StateClass, Versions};
+use outpost::Versions;
 use outpost_proto::admin::v1::{AdoptStoreRequest, EntitiesRequest, ExplainRequest, PutEntitiesRequest, StoredEntity};
-use outpost_tests::{postgres::Postgres, scrape::scrape};
+use outpost_tests::{keyed::IdleCounter, postgres::Postgres, scrape::scrape};
 use tempfile::TempDir;
 
 use super::*;
 
-const DURABLE: Register = |it| it.durable().sharded(Shards::new(4));
+const DURABLE: Register = |it| it.state(StateClass::Durable).sharded(Shards::new(4));
 
 /// A database dedicated to one test.
 enum Engine {
@@ -200,7 +200,7 @@ async fn restore_is_detected_at_runtime_and_startup(engine: Engine) {
 async fn sleeping_reminders_wait_in_the_store_and_fire_once(engine: Engine) {
     // Enough overdue reminders to fill several pages.
     const SOON: usize = 200;
-    let (mut cluster, counters, rig) = start(engine.nodes(1), PLAIN, Module::durable).await;
+    let (mut cluster, counters, rig) = start(engine.nodes(1), PLAIN, STORED).await;
     let remind = |key: String, after_ms| {
         let later = Later { step: Some(Box::new(add(&key, 1))), after_ms, every_ms: 0 };
         counters.add(Step { later: Some(Box::new(later)), ..add(&key, 0) })
@@ -215,7 +215,7 @@ async fn sleeping_reminders_wait_in_the_store_and_fire_once(engine: Engine) {
     cluster.kill("n1");
     let shared = Arc::clone(&rig);
     let an_hour_later = move || {
-        let mut app = app(counter(&shared, PLAIN).durable());
+        let mut app = app(counter(&shared, PLAIN).state(StateClass::Durable));
         outpost::testing::set_clock_error(&mut app, Arc::new(3_600_000.into()));
         app
     };
@@ -234,7 +234,7 @@ async fn older_program_refuses_a_newer_state_and_a_newer_one_upgrades_an_older(e
     let is_new = Arc::new(std::sync::atomic::AtomicBool::new(false));
     let version = Arc::clone(&is_new);
     let program = move || {
-        let counter = counter(&Arc::default(), PLAIN).durable();
+        let counter = counter(&Arc::default(), PLAIN).state(StateClass::Durable);
         app(if version.load(SeqCst) {
             counter.versions(Versions::since(1).then(|euros: i64| euros * 100))
         } else {
@@ -352,7 +352,7 @@ async fn nothing_is_acknowledged_into_a_deleted_log_and_its_commits_are_rescued(
 #[tokio::test]
 async fn lone_node_that_starts_on_another_store_does_not_look_healthy() {
     let engine = Engine::sqlite();
-    let (mut cluster, _, _) = start(engine.nodes(1), PLAIN, Module::durable).await;
+    let (mut cluster, _, _) = start(engine.nodes(1), PLAIN, STORED).await;
     cluster.stop("n1").await;
     engine.sql("UPDATE outpost_store SET id = 'other'").await;
     cluster.restart("n1").await;
@@ -366,23 +366,11 @@ async fn lone_node_that_starts_on_another_store_does_not_look_healthy() {
 }
 
 #[tokio::test]
-async fn durable_access_in_factory_suggests_on_activate() {
-    let new = |limit: outpost::Durable<i64>| async move { limit.read(|_| outpost::testing::NoServices).await };
-    let sources = outpost::ConfigSources::on_free_ports().set("store.url", "sqlite::memory:");
-    let error = app(Module::new("counter", new)).start(&sources).await.unwrap_err().to_string();
-    assert!(error.contains("access it from `Context::on_activate`"), "{error}");
-}
-
-#[tokio::test]
 async fn registration_that_does_not_fit_its_state_fails_the_start() {
-    let server = || std::future::ready(Ok::<_, outpost::BoxError>(outpost::testing::NoServices));
-    let entities = || Module::new("counter", move |_: Entities<i64>| server());
-    let value = || Module::new("counter", move |_: outpost::Durable<i64>| server());
+    let entities = || Module::entities("counter", IdleCounter::<i64>::default);
     for (module, part) in [
-        (entities().durable(), "neither `store.url` nor `node.data_dir` is set"),
+        (entities(), "neither `store.url` nor `node.data_dir` is set"),
         (entities().versions(Versions::<u8>::since(1)), "the latest version is `u8`"),
-        (value().state(StateClass::Ephemeral), "is always durable"),
-        (value().sharded(Shards::new(2)), "use a `DurableMap`"),
     ] {
         let error = app(module).start(&outpost::ConfigSources::on_free_ports()).await.unwrap_err().to_string();
         assert!(error.contains(part), "{error}");

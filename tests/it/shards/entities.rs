@@ -3,6 +3,11 @@
 use std::pin::pin;
 
 use futures_util::FutureExt as _;
+use outpost::{BoxError, ConfigSources, Entity, Versions, WithServices};
+use outpost_tests::{
+    closures::v1::{Closure, Done, FirstHandle, SecondHandle, first_server::KeyedFirst, second_server::KeyedSecond},
+    keyed::{IdleCounter, visits},
+};
 
 use super::*;
 
@@ -60,7 +65,7 @@ async fn mutually_blocked_calls_time_out() {
 
 #[tokio::test]
 async fn least_recently_used_leave_memory_and_one_in_use_stays() {
-    let (cluster, counters, rig) = start(with_store(1), |it| it.memory_limit(4000), Module::durable).await;
+    let (cluster, counters, rig) = start(with_store(1), |it| it.memory_limit(4000), STORED).await;
     rig.calls.shut(true);
     let (busy, ()) = tokio::join!(counters.add(waiting(add("busy", 1))), async {
         rig.calls.reached(1).await;
@@ -89,7 +94,7 @@ async fn full_shard_refuses_new_keys_and_drops_nothing() {
     while kept < 30 && counters.add(add(&kept.to_string(), 1)).await.is_ok() {
         kept += 1;
     }
-    refused(counters.add(add("ada", 1)).await, Code::ResourceExhausted, "`Entities::memory_limit`");
+    refused(counters.add(add("ada", 1)).await, Code::ResourceExhausted, "`Module::memory_limit`");
     for key in 0..kept {
         assert_eq!(counters.add(Step { deletes: true, ..add(&key.to_string(), 0) }).await.unwrap().get_ref().value, 1);
     }
@@ -98,7 +103,7 @@ async fn full_shard_refuses_new_keys_and_drops_nothing() {
 
 #[tokio::test]
 async fn idle_entity_is_evicted() {
-    let cases: [(Register, i64); 2] = [(Module::durable, 3), (|it| it, 0)];
+    let cases: [(Register, i64); 2] = [(STORED, 3), (|it| it, 0)];
     for (register, left) in cases {
         let (cluster, counters, _) = start(nodes(1), |it| it.idle_timeout(Duration::from_millis(40)), register).await;
         counters.add(add("ada", 3)).await.unwrap();
@@ -109,7 +114,7 @@ async fn idle_entity_is_evicted() {
 
 #[tokio::test]
 async fn save_outlives_its_caller_and_the_next_call_waits_for_it() {
-    let (cluster, counters, rig) = start(with_store(1), PLAIN, Module::durable).await;
+    let (cluster, counters, rig) = start(with_store(1), PLAIN, STORED).await;
     counters.add(add("ada", 1)).await.unwrap();
     cluster.store().slow(Duration::from_millis(200));
     tokio::select! { _ = counters.add(waiting(add("ada", 1000))) => unreachable!(), () = rig.calls.reached(1) => {} }
@@ -123,7 +128,7 @@ async fn save_outlives_its_caller_and_the_next_call_waits_for_it() {
 async fn entities_load_lazily_after_a_crash_and_few_at_once() {
     const LOAD: Duration = Duration::from_millis(100);
     let (mut cluster, counters, _) =
-        start(nodes(1), |it| it.max_loads(3), |it| it.sharded(Shards::new(8)).durable()).await;
+        start(nodes(1), |it| it.max_loads(3), |it| it.sharded(Shards::new(8)).state(StateClass::Durable)).await;
     let keys: Vec<String> = (0..21).map(|key| key.to_string()).collect();
     join_all(keys.iter().map(|key| counters.add(add(key, 1)))).await;
     cluster.kill("n1");
@@ -152,7 +157,7 @@ async fn memory_is_one_limit_for_the_shards_of_a_node_and_a_move_frees_it() {
     let kept = fill("a").await;
     assert!((10..=40).contains(&kept), "{kept}");
     for key in 0..50 {
-        refused(counters.add(add(&format!("b{key}"), 1)).await, Code::ResourceExhausted, "`Entities::memory_limit`");
+        refused(counters.add(add(&format!("b{key}"), 1)).await, Code::ResourceExhausted, "`Module::memory_limit`");
     }
     cluster.add("n2").await;
     let shard = counters.add(add("a0", 0)).await.unwrap().into_inner().shard;
@@ -173,7 +178,7 @@ async fn memory_is_one_limit_for_the_shards_of_a_node_and_a_move_frees_it() {
 #[tokio::test]
 async fn shards_of_a_full_node_evict_durable_entities() {
     let (cluster, counters, _) =
-        start(nodes(1), |it| it.memory_limit(8000), |it| it.sharded(Shards::new(8)).durable()).await;
+        start(nodes(1), |it| it.memory_limit(8000), |it| it.sharded(Shards::new(8)).state(StateClass::Durable)).await;
     for key in 0..160 {
         counters.add(add(&key.to_string(), 1)).await.unwrap();
     }
@@ -200,4 +205,70 @@ async fn busy_error_is_cached_only_if_method_started() {
     });
     holder.unwrap();
     assert_eq!(calls().await, [Code::Ok, Code::Aborted]);
+}
+
+#[tokio::test]
+async fn idle_timeout_still_applies_after_versions_are_declared() {
+    let register: Register = |it| it.versions(Versions::<i64>::since(1));
+    let (cluster, counters, _) = start(nodes(1), |it| it.idle_timeout(Duration::from_millis(40)), register).await;
+    counters.add(add("ada", 3)).await.unwrap();
+    evicted_to(&cluster, 0).await;
+}
+
+#[tokio::test]
+async fn failed_constructor_or_invalid_option_fails_the_start() {
+    fn fail() -> Result<IdleCounter<i64>, BoxError> {
+        Err("no license".into())
+    }
+    let fail_later = async || {
+        tokio::task::yield_now().await;
+        fail()
+    };
+    let idle = || Module::entities("counter", IdleCounter::<i64>::default);
+    let cases = [
+        (Module::entities("counter", fail).state(StateClass::Ephemeral).unsharded(), "no license"),
+        (Module::entities("counter", fail_later).state(StateClass::Ephemeral).unsharded(), "no license"),
+        (idle().max_loads(1).max_loads(2), "options `.max_loads(1)` and `.max_loads(2)`"),
+        (idle().unsharded().sharded(Shards::new(2)), "options `.unsharded()` and `.sharded(Shards::new(2))`"),
+        (visits().memory_limit(1), "only applies to a module created with `Module::entities`"),
+    ];
+    for (module, part) in cases {
+        let error = app(module).start(&ConfigSources::on_free_ports()).await.unwrap_err().to_string();
+        assert!(error.contains(part), "{error}");
+    }
+}
+
+/// Sets its entity through the first service, and checks it through the second.
+struct SetAndCheck;
+
+impl KeyedFirst for SetAndCheck {
+    type State = u64;
+
+    async fn run(&self, entity: &mut Entity<u64>, request: Closure) -> Result<Done, Status> {
+        **entity = request.id;
+        Ok(Done {})
+    }
+}
+
+impl KeyedSecond for SetAndCheck {
+    type State = u64;
+
+    async fn run(&self, entity: &mut Entity<u64>, request: Closure) -> Result<Done, Status> {
+        if **entity == request.id { Ok(Done {}) } else { Err(Status::failed_precondition("not equal")) }
+    }
+}
+
+#[tokio::test]
+async fn services_of_an_async_constructor_share_their_entities() {
+    async fn new() -> Result<WithServices<SetAndCheck, (FirstHandle, SecondHandle)>, BoxError> {
+        tokio::task::yield_now().await;
+        Ok(WithServices::new(SetAndCheck))
+    }
+    let cluster = with_store(1).start(|| app(Module::entities("shared", new))).await;
+    wait_serving(&cluster, "shared", |it| it.shards.len() == 16).await;
+    let request = Closure { key: b"ada".to_vec(), id: 7 };
+    let second: SecondHandle = cluster.handle("n1");
+    refused(second.run(request.clone()).await, Code::FailedPrecondition, "not equal");
+    cluster.handle::<FirstHandle>("n1").run(request.clone()).await.unwrap();
+    second.run(request).await.unwrap();
 }

@@ -2,20 +2,16 @@
 
 use std::sync::atomic::AtomicUsize;
 
-use outpost::{BoxError, Entities, testing::NoServices};
-use outpost_tests::keyed::v1::counter_server::CounterServer;
+use outpost::{BoxError, testing::NoServices};
+use outpost_tests::keyed::IdleCounter;
 
 use super::*;
-use crate::rollouts::Unserved;
 
 /// Starts a cluster in which the `counter` factory hangs on `n3`.
 async fn start(setup: Setup) -> TestCluster {
     let program = |node: &str| {
         let module = if node == "n3" {
-            Module::new("counter", |_: Entities<i64>| async {
-                std::future::pending::<()>().await;
-                Ok::<_, BoxError>(CounterServer::new(Unserved))
-            })
+            Module::entities("counter", std::future::pending::<IdleCounter<i64>>).state(StateClass::Ephemeral)
         } else {
             counter(&Arc::default(), PLAIN)
         };

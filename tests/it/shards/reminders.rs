@@ -13,7 +13,7 @@ fn later(key: &str, after_ms: u64, every_ms: u64) -> Step {
 async fn reminders_follow_moves_and_splits_and_take_effect_once() {
     // With this memory limit, most durable entities are evicted before their reminder is due.
     tokio::join!(
-        follow_moves_and_splits(|it| it.memory_limit(8000), |it| it.sharded(Shards::new(1)).durable()),
+        follow_moves_and_splits(|it| it.memory_limit(8000), |it| it.sharded(Shards::new(1)).state(StateClass::Durable)),
         follow_moves_and_splits(PLAIN, |it| it.sharded(Shards::new(1))),
     );
 }
@@ -58,7 +58,8 @@ async fn periodic_reminder_repeats_until_it_is_cancelled() {
 #[tokio::test]
 async fn durable_reminders_outlive_failures_and_a_crash_and_catch_up_at_their_rate() {
     let (mut cluster, counters, rig) =
-        start(with_store(1), |it| it.reminder_rate(50), |it| it.sharded(Shards::new(4)).durable()).await;
+        start(with_store(1), |it| it.reminder_rate(50), |it| it.sharded(Shards::new(4)).state(StateClass::Durable))
+            .await;
     let keys: Vec<String> = (0..25).map(|key| key.to_string()).collect();
     rig.calls.shut(true);
     for key in &keys {

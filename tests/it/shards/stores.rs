@@ -59,12 +59,12 @@ async fn second_process_on_default_store_exits() {
 
 #[tokio::test]
 async fn other_cluster_is_refused_at_any_epoch_until_it_adopts_the_data() {
-    let (first, counters, rig) = start(with_store(1), PLAIN, Module::durable).await;
+    let (first, counters, rig) = start(with_store(1), PLAIN, STORED).await;
     counters.add(add("ada", 100)).await.unwrap();
     let shared = Arc::clone(&rig);
     let url = format!("sqlite:{}/store.db", first.dir().display());
     let setup = nodes(1).set("store.url", &url).set("cluster.epoch_offset", "1000");
-    let second = setup.start(move || app(counter(&shared, PLAIN).durable())).await;
+    let second = setup.start(move || app(counter(&shared, PLAIN).state(StateClass::Durable))).await;
     let advice = |view: &_| advised(&module(view, "counter")?.runtime_problems).ok_or_else(String::new);
     let from = second.wait_until("the advice", advice).await;
     counters.add(add("ada", 1)).await.unwrap();
@@ -80,7 +80,8 @@ async fn other_cluster_is_refused_at_any_epoch_until_it_adopts_the_data() {
 
 #[tokio::test]
 async fn store_problem_clears_without_a_call() {
-    let (cluster, counters, _) = start(with_store(1), PLAIN, |it| it.sharded(Shards::new(4)).durable()).await;
+    let (cluster, counters, _) =
+        start(with_store(1), PLAIN, |it| it.sharded(Shards::new(4)).state(StateClass::Durable)).await;
     counters.add(add("ada", 1)).await.unwrap();
     refuse_saves(&cluster, "true");
     counters.add(add("ada", 10)).await.unwrap_err();
@@ -92,7 +93,7 @@ async fn store_problem_clears_without_a_call() {
 
 #[tokio::test]
 async fn damaged_row_harms_only_its_key() {
-    let (mut cluster, counters, _) = start(with_store(1), PLAIN, Module::durable).await;
+    let (mut cluster, counters, _) = start(with_store(1), PLAIN, STORED).await;
     join_all(["ada", "bob"].map(|key| counters.add(add(key, 1)))).await;
     cluster.kill("n1");
     let set_reminders = "UPDATE outpost_entities SET reminders = ?1 WHERE key = CAST('ada' AS BLOB)";
@@ -127,7 +128,7 @@ async fn dedupe_doubles_no_effect_through_a_crash() {
 
 #[tokio::test]
 async fn commit_error_is_not_cached() {
-    let (cluster, counters, rig) = start(with_store(1), PLAIN, Module::durable).await;
+    let (cluster, counters, rig) = start(with_store(1), PLAIN, STORED).await;
     let step = waiting(add("ada", 100));
     refuse_saves(&cluster, "true");
     assert_eq!(

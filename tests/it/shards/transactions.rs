@@ -1,13 +1,10 @@
 //! INV-15: an entity method is a transaction, regardless of its caller and its outcome.
 
 use futures_util::FutureExt as _;
-use outpost::{BoxError, Broadcast, DurableMap, Outbox, Subscription, testing::NoServices};
-use outpost_tests::{
-    keyed::v1::counter_server::CounterCall,
-    script::{
-        self, ActorControls, append, send,
-        v1::{ActorHandle, Ending, Script, Via, actor_client::ActorClient},
-    },
+use outpost::{Broadcast, Subscription};
+use outpost_tests::script::{
+    self, ActorControls, append, send,
+    v1::{ActorHandle, Ending, Script, Via, actor_client::ActorClient},
 };
 
 use super::{deliveries::log_of, *};
@@ -195,48 +192,4 @@ async fn rejected_request_causes_no_database_read() {
     database(&table.cluster).execute_batch("UPDATE outpost_entities SET state = '[]'").unwrap();
     table.cluster.store().fail();
     assert_eq!(log_of(&table.cluster, "ada").await, ["first"]);
-}
-
-/// Starts a module with a `DurableMap` alongside `counter`, and returns its factory parameters.
-async fn map_beside_counters(register: Register) -> (TestCluster, DurableMap<i64>, Outbox<CounterHandle>) {
-    let parameters = watch::Sender::new(None);
-    let mut taken = parameters.subscribe();
-    let new = move |map: DurableMap<i64>, outbox: Outbox<CounterHandle>| {
-        parameters.send_replace(Some((map, outbox)));
-        std::future::ready(Ok::<_, BoxError>(NoServices))
-    };
-    let program = move || app(Module::new("map", new.clone())).add(register(counter(&Arc::default(), PLAIN)));
-    let cluster = with_store(1).set("store.timeout", "500ms").start(program).await;
-    cluster.wait_idle().await;
-    let (map, outbox) = taken.borrow_and_update().clone().unwrap();
-    (cluster, map, outbox)
-}
-
-#[tokio::test]
-async fn map_update_is_atomic_and_rolls_back_without_reload() {
-    let (cluster, map, outbox) = map_beside_counters(Module::durable).await;
-    let rows = [
-        (1, Ok(())),
-        (10, Err(Status::aborted("no"))),
-        (100, Err(outpost::commit_anyway(Status::aborted("no")))),
-        (1000, Err(Status::aborted("no"))),
-    ];
-    for (amount, result) in rows {
-        let is_ok = result.is_ok();
-        let changed = map.update_entity("ada", |sum| {
-            **sum += amount;
-            outbox.send(sum, CounterCall::add(&add("bob", amount)))?;
-            result
-        });
-        assert_eq!(changed.await.is_ok(), is_ok);
-    }
-    let rejected = map.try_update("ada", |sum| {
-        *sum = 0;
-        Err::<(), _>(Status::aborted("no"))
-    });
-    refused(rejected.await, Code::Aborted, "no");
-    cluster.wait_idle().await;
-    assert_eq!([stored(&cluster, "ada"), stored(&cluster, "bob")], [Some(101); 2]);
-    cluster.store().fail();
-    assert_eq!(map.read("ada", |sum| *sum).await.unwrap(), 101);
 }

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use outpost::{BoxError, Entities, Entity, JobQueue, Module, Outbox, Outcome, Queue, Reply, Shards};
+use outpost::{BoxError, Entity, JobQueue, Module, Outbox, Outcome, Queue, Reply, Shards};
 use tokio::time::sleep;
 use tonic::{Request, Response, Status};
 
@@ -15,7 +15,7 @@ use crate::{
     reply_checks::{self, COURIER, Ending, JOB_CONCURRENCY, Logbook, RunningJob},
     v1::{
         DepotHandle, Parcel,
-        courier_server::{CourierCall, CourierServer, KeyedCourier},
+        courier_server::{CourierCall, KeyedCourier},
         depot_server::{Depot, DepotCall, DepotServer},
     },
 };
@@ -25,14 +25,11 @@ pub(crate) fn modules() -> Vec<Module> {
     if !reply_checks::is_enabled() {
         return Vec::new();
     }
-    let courier = async |logbooks: Entities<Logbook>, outbox: Outbox<DepotHandle>| {
-        let logbooks = logbooks.idle_timeout(Duration::from_millis(80));
-        Ok::<_, BoxError>(CourierServer::new(logbooks.serve(Couriers { outbox })))
-    };
+    let courier = Module::entities(COURIER, |outbox| Couriers { outbox }).idle_timeout(Duration::from_millis(80));
     let depot = async |jobs: JobQueue<DepotHandle>| Ok::<_, BoxError>(DepotServer::new(DepotService { jobs }));
     let limit = Queue::new(DepotCall::run_job).concurrency(JOB_CONCURRENCY);
     vec![
-        Module::new(COURIER, courier).public_methods(["Dispatch"]).durable().sharded(Shards::new(2)),
+        courier.public_methods(["Dispatch"]).sharded(Shards::new(2)),
         Module::new("depot", depot).public_methods(["Submit"]).stateless().queue(limit),
     ]
 }

@@ -18,7 +18,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost::{BoxError, Context, Entities, Entity, Key, Module, Queries, Shards, Topic, simulation};
+use outpost::{Context, Entity, Key, Module, Queries, Shards, StateClass, Topic, simulation};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Request, Status};
 
@@ -33,9 +33,9 @@ use crate::{
     v1::{
         KeyedEntry, Listed, Pushed,
         tally_client::TallyClient,
-        tally_server::{KeyedTally, TallyServer},
+        tally_server::KeyedTally,
         vault_client::VaultClient,
-        vault_server::{KeyedVault, VaultCall, VaultServer},
+        vault_server::{KeyedVault, VaultCall},
     },
 };
 
@@ -73,16 +73,15 @@ thread_local! {
 /// Returns the two modules.
 #[must_use]
 pub fn modules() -> [Module; 2] {
-    let tally =
-        async |ctx: Context, lists: Entities<List>| Ok::<_, BoxError>(TallyServer::new(lists.serve(Shard(ctx))));
-    let vault = async |ctx: Context, lists: Entities<List>, pushed: Topic<Pushed>, queries: Queries<List>| {
+    let tally = Module::entities(TALLY, Shard).state(StateClass::Ephemeral);
+    let vault = Module::entities(VAULT, |ctx: Context, pushed: Topic<Pushed>, queries: Queries<List>| {
         ctx.spawn("query", query(queries));
-        let lists = lists.idle_timeout(Duration::from_millis(80));
-        Ok::<_, BoxError>(VaultServer::new(lists.serve(Vault { shard: Shard(ctx), pushed })))
-    };
+        Vault { shard: Shard(ctx), pushed }
+    });
+    let vault = vault.idle_timeout(Duration::from_millis(80));
     [
-        Module::new(TALLY, tally).public_methods(["Append"]).sharded(Shards::new(1)),
-        indexes::declare(Module::new(VAULT, vault).public_methods(["Append"]).durable().sharded(Shards::new(2))),
+        tally.public_methods(["Append"]).sharded(Shards::new(1)),
+        indexes::declare(vault.public_methods(["Append"]).sharded(Shards::new(2))),
     ]
 }
 

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, BoxError, Context, Entities, Entity, Module, Shards, simulation};
+use outpost::{App, Context, Entity, Module, Shards, simulation};
 use rand::{
     RngExt as _, SeedableRng as _,
     rngs::StdRng,
@@ -30,11 +30,7 @@ use crate::{
     network::{Link, MS, NetworkHandle, Quality},
     run::{Plan, Report, SECOND, fine, report_panic},
     site::{PauseKind, SimNode},
-    v1::{
-        KeyedEntry, Listed,
-        tally_client::TallyClient,
-        tally_server::{KeyedTally, TallyServer},
-    },
+    v1::{KeyedEntry, Listed, tally_client::TallyClient, tally_server::KeyedTally},
 };
 
 /// One key for each node of the largest cluster.
@@ -68,9 +64,7 @@ const FAULTS: [(Fault, u32); 6] = [
 
 /// Returns an application with a single durable module.
 pub(crate) fn app(shards: Shards) -> App {
-    let tally =
-        async |ctx: Context, lists: Entities<List>| Ok::<_, BoxError>(TallyServer::new(lists.serve(Shard(ctx))));
-    App::new("register", "1.0.0").add(Module::new("tally", tally).public_methods(["Append"]).durable().sharded(shards))
+    App::new("register", "1.0.0").add(Module::entities("tally", Shard).public_methods(["Append"]).sharded(shards))
 }
 
 struct Shard(Context);

@@ -16,7 +16,7 @@
 
 use std::{process::ExitCode, sync::Arc, time::Duration};
 
-use outpost::{App, BoxError, Context, Cron, Module, Shards};
+use outpost::{App, BoxError, Context, Cron, Module, Shards, StateClass};
 use outpost_tests::{
     ScriptedService, app, database, fleet,
     keyed::counter,
@@ -39,7 +39,7 @@ fn main() -> ExitCode {
         "previous-sagas" => return outpost_tests::sagas::previous_app().main(),
         "mixed" => return mixed(&process).main(),
         "job" => Module::worker("office", office).on_every_node(),
-        "counter" => counter(&Arc::default(), |it| it).durable().sharded(Shards::new(4)),
+        "counter" => counter(&Arc::default(), |it| it).state(StateClass::Durable).sharded(Shards::new(4)),
         "whole" if std::env::var_os("TEST_SHARDED").is_some() => store::<Whole>(&process).sharded(shards(8)),
         "whole" => store::<Whole>(&process),
         "precopied" => store::<PreCopied>(&process),
@@ -63,7 +63,7 @@ fn mixed(process: &str) -> App {
         Ok::<_, BoxError>(())
     };
     App::new("store", "1.0.0")
-        .add(counter(&Arc::default(), |it| it).durable().sharded(Shards::new(4)))
+        .add(counter(&Arc::default(), |it| it).state(StateClass::Durable).sharded(Shards::new(4)))
         .add(store::<PreCopied>(process))
         .add(Module::worker("office", office).on_every_node())
 }

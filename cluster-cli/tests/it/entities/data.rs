@@ -2,18 +2,15 @@
 
 use std::{
     path::Path,
-    sync::{Arc, Mutex},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use outpost::{
-    App, BoxError, Collection, ConfigSources, DurableMap, Entity, Index, Module, Versions, testing::NoServices,
-};
+use outpost::{App, Collection, ConfigSources, Entity, Index, Versions};
 use outpost_identity::token::Token;
 use outpost_proto::admin::v1::{
     PutEntitiesRequest, StoredCollection, StoredEntity, StoredRow, admin_client::AdminClient,
 };
-use outpost_tests::postgres::Postgres;
+use outpost_tests::{closures::ClosureEntities, postgres::Postgres};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
@@ -44,17 +41,8 @@ const SQLITE: &str = "sqlite::memory:";
 /// A node with the durable modules `tickets` and `users`.
 struct HelpDesk {
     cli: Shop,
-    tickets: DurableMap<Ticket>,
-    users: DurableMap<u32>,
-}
-
-/// Returns a module that stores its map in `slot`.
-fn sharing<T: outpost::EntityState>(name: &str, slot: &Arc<Mutex<Option<DurableMap<T>>>>) -> Module {
-    let slot = Arc::clone(slot);
-    Module::new(name, move |map: DurableMap<T>| {
-        *slot.lock().unwrap() = Some(map);
-        std::future::ready(Ok::<_, BoxError>(NoServices))
-    })
+    tickets: ClosureEntities<Ticket>,
+    users: ClosureEntities<u32>,
 }
 
 impl HelpDesk {
@@ -63,16 +51,14 @@ impl HelpDesk {
     }
 
     async fn with(sources: ConfigSources) -> Self {
-        let tickets = Arc::default();
-        let users = Arc::default();
-        let module = sharing("tickets", &tickets).index(BY_OWNER).index(BY_ALIAS).collection(NOTES).collection(VOTES);
-        let app = App::new("desk", "1").add(module).add(sharing("users", &users));
+        let tickets = ClosureEntities::<Ticket>::default();
+        let users = ClosureEntities::<u32>::default();
+        let module = tickets.module("tickets").index(BY_OWNER).index(BY_ALIAS).collection(NOTES).collection(VOTES);
+        let app = App::new("desk", "1").add(module).add(users.second_module("users"));
         let cli = Shop { node: app.start(&sources).await.unwrap() };
-        let tickets = tickets.lock().unwrap().take().unwrap();
-        let users = users.lock().unwrap().take().unwrap();
         // A node starts before its durable modules have been activated.
         let activated = async {
-            while tickets.read("none", |_| ()).await.is_err() || users.read("none", |_| ()).await.is_err() {
+            while tickets.get("none").await.is_err() || users.get("none").await.is_err() {
                 sleep(Duration::from_millis(10)).await;
             }
         };
@@ -108,7 +94,7 @@ impl HelpDesk {
 
     /// Appends `count` notes and returns the position of the last one.
     async fn add_notes(&self, key: &str, count: u32) -> u64 {
-        let added = self.tickets.update_entity(key, |ticket: &mut Entity<Ticket>| {
+        let added = self.tickets.run(key, move |ticket: &mut Entity<Ticket>| {
             (0..count).try_fold(0, |_, _| NOTES.push(ticket, &"note".to_owned()))
         });
         added.await.unwrap()
@@ -253,7 +239,7 @@ async fn collections_survive_export_and_import() {
         source.open(&key, "ada", number).await;
         source.add_notes(&key, if number == 7 { 2300 } else { 2 }).await;
     }
-    let edited = source.tickets.update_entity("t/7", |ticket| {
+    let edited = source.tickets.run("t/7", |ticket| {
         NOTES.remove(ticket, &2300)?;
         VOTES.put(ticket, &("null".to_owned(), -1), &true)
     });
@@ -264,7 +250,7 @@ async fn collections_survive_export_and_import() {
 
     let file = tempfile::NamedTempFile::new().unwrap();
     target.open("t/7", "bob", 99).await;
-    let vote = target.tickets.update_entity("t/7", |ticket| VOTES.put(ticket, &("bob".to_owned(), 1), &false));
+    let vote = target.tickets.run("t/7", |ticket| VOTES.put(ticket, &("bob".to_owned(), 1), &false));
     vote.await.unwrap();
     assert_contains(
         &target.import(file.path(), &exported, "").await.out,
@@ -318,7 +304,7 @@ async fn import_rejects_invalid_rows_and_finishes_after_an_interruption() {
     let lines = format!("{ENTITY}\n{ROW}");
     assert_eq!(desk.import(file.path(), &lines, "").await.out, "imported 1 entity and 1 row into tickets\n");
     assert_eq!(column(&desk.json("rows tickets a notes").await["rows"], "value"), ["first", "7"]);
-    assert_eq!(desk.tickets.read("a", |ticket| ticket.opened).await.unwrap(), 5);
+    assert_eq!(desk.tickets.get("a").await.unwrap().opened, 5);
     assert_contains(&desk.import(file.path(), &lines, "").await.out, "skipped 1");
 
     let record = desk.out("get tickets a -o json").await;
@@ -334,14 +320,18 @@ async fn unfinished_deletion_is_listed_and_cannot_be_released() {
     desk.users.update("acme/ada", |it| *it = 1).await.unwrap();
     // A deletion has to wait for an update that holds the entity's lock.
     let (entered, on_entered) = tokio::sync::oneshot::channel();
-    let (finish, on_finish) = std::sync::mpsc::channel::<()>();
+    let (finish, on_finish) = tokio::sync::oneshot::channel::<()>();
     let users = desk.users.clone();
-    let runtime = tokio::runtime::Handle::current();
-    let update = tokio::task::spawn_blocking(move || {
-        runtime.block_on(users.update("acme/ada", move |_| {
-            entered.send(()).unwrap();
-            on_finish.recv().unwrap_err();
-        }))
+    let hold = async move {
+        entered.send(()).unwrap();
+        on_finish.await.unwrap_err();
+    };
+    let update = tokio::spawn(async move {
+        let increment = users.run_after("acme/ada", hold, |count| {
+            **count += 1;
+            Ok(())
+        });
+        increment.await
     });
     on_entered.await.unwrap();
 

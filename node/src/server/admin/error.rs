@@ -74,7 +74,7 @@ pub(crate) enum AdminError {
     Forbidden(#[from] OperatorDenial),
     #[error("{0}")]
     CommandRejected(#[from] Rejection),
-    #[error("module `{0}` has no stored entities because it is not registered with `.durable()`")]
+    #[error("module `{0}` has no stored entities because it is not a durable module created with `Module::entities`")]
     NotDurable(ModuleName),
     #[error("invalid entity key length {0}: keys must be between 1 and 1024 bytes")]
     InvalidKeyLength(usize),

@@ -4,7 +4,7 @@ mod own_tables;
 mod pauses;
 mod processes;
 
-use std::sync::Mutex;
+use std::sync::{Mutex, atomic::AtomicI64};
 
 use outpost_proto::admin::v1::{Backlog, TreeRequest};
 use outpost_tests::post::{
@@ -461,29 +461,29 @@ async fn event_is_kept_when_the_response_to_its_commit_is_lost() {
 }
 
 /// A subscriber without entities that counts and then rejects each note.
-struct Lockout(outpost::DurableMap<i64>);
+struct Lockout;
+
+/// The number of notes that `Lockout` has received on any node.
+static REJECTED: AtomicI64 = AtomicI64::new(0);
 
 #[tonic::async_trait]
 impl post::v1::journal_server::Journal for Lockout {
-    async fn on_note(&self, request: Request<Note>) -> Result<tonic::Response<()>, Status> {
-        let counted = self.0.try_update(&request.get_ref().key, |count| {
-            *count += 1;
-            Err(outpost::commit_anyway(Status::unauthenticated("wrong password")))
-        });
-        counted.await.map(tonic::Response::new)
+    async fn on_note(&self, _: Request<Note>) -> Result<tonic::Response<()>, Status> {
+        REJECTED.fetch_add(1, SeqCst);
+        Err(outpost::commit_anyway(Status::unauthenticated("wrong password")))
     }
 
     async fn hold(&self, _: Request<post::v1::Switch>) -> Result<tonic::Response<post::v1::Last>, Status> {
-        Ok(tonic::Response::new(post::v1::Last { number: self.0.read("ada", |count| *count).await? }))
+        Ok(tonic::Response::new(post::v1::Last { number: REJECTED.load(SeqCst) }))
     }
 }
 
 #[tokio::test]
-async fn error_that_a_map_has_committed_ends_the_delivery() {
+async fn committed_error_of_a_plain_service_ends_the_delivery() {
     let engine = Engine::sqlite();
     let post = Post::of(engine.nodes(2), |_| {
-        let new = async |map| Ok::<_, outpost::BoxError>(post::v1::journal_server::JournalServer::new(Lockout(map)));
-        app(post::lone_source()).add(Module::new("journal", new).public_methods(["Hold"]))
+        let new = async || Ok::<_, outpost::BoxError>(post::v1::journal_server::JournalServer::new(Lockout));
+        app(post::lone_source()).add(Module::new("journal", new).stateless().public_methods(["Hold"]))
     })
     .await;
     let journal: JournalHandle = post.cluster.handle("n1");

@@ -49,7 +49,7 @@ fn with_key(step: Step, key: &str) -> Request<Step> {
 }
 
 async fn retry_after_a_crash_takes_effect_once(engine: Engine) {
-    let (mut cluster, counters, _) = start(engine.nodes(2), PLAIN, Module::durable).await;
+    let (mut cluster, counters, _) = start(engine.nodes(2), PLAIN, STORED).await;
     cluster.move_module("counter", "n2").await;
     let calls = async || {
         let mut values = vec![Method::Plain.call(&counters, with_id(add("ada", 1), "id")).await.unwrap()];
@@ -126,7 +126,7 @@ async fn key_is_scoped_to_client_and_entity() {
     let setup = with_store(1).set("auth.jwt.keys", keys.path().to_str().unwrap()).set("auth.jwt.issuer", ISSUER);
     let setup = setup.set("auth.jwt.audiences", &format!("[\"{AUDIENCE}\"]"));
     // The module is not sharded, so both entities share one dedupe cache.
-    let (cluster, counters, _) = start(setup, PLAIN, Module::durable).await;
+    let (cluster, counters, _) = start(setup, PLAIN, STORED).await;
     let mut client = CounterClient::new(cluster.client("n1"));
     for subject in ["alice", "bob", "alice"] {
         let token = format!("Bearer {}", issuer.token(subject, "", 600));

@@ -33,7 +33,7 @@ async fn start_node(server: &Postgres, url: &str, application: &str) -> TestClus
     // Each node forms a new cluster, which would refuse to take over the shards of the previous one.
     server.sql("DO $$ BEGIN DELETE FROM outpost_fence; EXCEPTION WHEN undefined_table THEN END $$").await;
     let url = format!("postgres://{url}&port={}&dbname=shop&application_name={application}", server.port);
-    nodes(1).set("store.url", &url).start(|| app(counter(&Arc::default(), PLAIN).durable())).await
+    nodes(1).set("store.url", &url).start(|| app(counter(&Arc::default(), PLAIN).state(StateClass::Durable))).await
 }
 
 async fn connection_error(cluster: &TestCluster) -> Option<String> {

@@ -12,8 +12,8 @@ use std::{
 
 use futures_util::TryStreamExt as _;
 use outpost::{
-    App, BoxError, Broadcast, Collection, Entities, Entity, Index, Key, Module, Outbox, PrefixDeleter, Queries, Reply,
-    Shards, testing::NoServices,
+    App, BoxError, Broadcast, Collection, Entity, Index, Key, Module, Outbox, PrefixDeleter, Queries, Reply, Shards,
+    StateClass, testing::NoServices, testing::clear_entity_defaults,
 };
 use outpost_testkit::{TestCluster, until};
 use outpost_tests::keyed::{Latch, counter};
@@ -34,7 +34,7 @@ mod v1 {
 
 use v1::{
     CardsHandle, Output, Script,
-    cards_server::{CardsCall, CardsServer, KeyedCards},
+    cards_server::{CardsCall, KeyedCards},
 };
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -179,7 +179,7 @@ pub(crate) struct Reader {
 pub(crate) struct CardRig {
     pub(crate) latch: Latch,
     pub(crate) is_hook_fixed: AtomicBool,
-    /// Replaces the default of `Entities::max_wait` in shards that start from now on.
+    /// Replaces the default of `Module::max_wait` on nodes that start from now on.
     pub(crate) max_wait: OnceLock<Duration>,
     release: Mutex<Release>,
     readers: Mutex<BTreeMap<String, Reader>>,
@@ -209,23 +209,15 @@ impl CardRig {
 
     /// Returns the application along with a second durable module, `counter`.
     pub(crate) fn app_with_counter(self: &Arc<Self>, node: &str) -> App {
-        self.app(node).add(counter(&Arc::default(), |it| it).durable())
+        self.app(node).add(counter(&Arc::default(), |it| it).state(StateClass::Durable))
     }
 
     /// Adds the `cards` and `reader` modules to the application of a node that is about to start.
     pub(crate) fn add_to(self: &Arc<Self>, app: App, node: &str) -> App {
-        let rig = Arc::clone(self);
-        let new = move |mut cards: Entities<Card>,
-                        outbox: Outbox<CardsHandle>,
-                        broadcast: Broadcast<Script>,
-                        others: CardsHandle| {
-            if let Some(wait) = rig.max_wait.get() {
-                cards = cards.max_wait(*wait);
-            }
-            let methods = CardMethods { rig: Arc::clone(&rig), outbox, broadcast, others };
-            ready(Ok::<_, BoxError>(CardsServer::new(cards.serve(methods))))
-        };
-        let cards = Module::new("cards", new).durable().collection(LINES).readable_by(["reader"]);
+        let mut cards = self.durable_module().collection(LINES).readable_by(["reader"]);
+        if let Some(wait) = self.max_wait.get() {
+            cards = cards.max_wait(*wait);
+        }
         let register = self.release.lock().unwrap().register;
         app.add(register(cards)).add(self.reader_module(node))
     }
@@ -241,23 +233,22 @@ impl CardRig {
         Module::new("reader", new).on_every_node()
     }
 
-    /// Returns a `cards` module that is registered without a factory.
-    pub(crate) fn entities_module(self: Arc<Self>) -> Module {
-        Module::entities("cards", move |outbox, broadcast, others| CardMethods {
-            rig: Arc::clone(&self),
-            outbox,
-            broadcast,
-            others,
-        })
+    fn durable_module(self: &Arc<Self>) -> Module {
+        let rig = Arc::clone(self);
+        let new = move |outbox, broadcast, others| CardMethods { rig: Arc::clone(&rig), outbox, broadcast, others };
+        clear_entity_defaults(Module::entities("cards", new)).state(StateClass::Durable)
     }
 
     /// Returns a `cards` module that keeps its entities in memory.
     pub(crate) fn in_memory_module(self: &Arc<Self>) -> Module {
         let rig = Arc::clone(self);
-        Module::new("cards", move |cards: Entities<Card>, broadcast: Broadcast<Script>, others: CardsHandle| {
-            let methods = CardMethods { rig: Arc::clone(&rig), outbox: Outbox::detached(), broadcast, others };
-            ready(Ok::<_, BoxError>(CardsServer::new(cards.serve(methods))))
-        })
+        let new = move |broadcast, others| CardMethods {
+            rig: Arc::clone(&rig),
+            outbox: Outbox::detached(),
+            broadcast,
+            others,
+        };
+        Module::entities("cards", new).state(StateClass::Ephemeral).unsharded()
     }
 
     pub(crate) async fn reader(&self, node: &str) -> Reader {

@@ -3,6 +3,7 @@
 use std::future::{Ready, ready};
 
 use outpost::{BoxError, Collection, ConfigSources, Entity, Index, testing::NoServices};
+use outpost_tests::closures::ClosureEntities;
 
 use super::*;
 
@@ -10,8 +11,8 @@ fn no_services() -> Ready<Result<NoServices, BoxError>> {
     ready(Ok(NoServices))
 }
 
-fn owner(name: &str) -> Module {
-    Module::new(name, |_: Entities<Card>| no_services())
+fn in_memory_cards() -> Module {
+    durable_cards().state(StateClass::Ephemeral)
 }
 
 fn reader() -> Module {
@@ -19,7 +20,7 @@ fn reader() -> Module {
 }
 
 fn durable_cards() -> Module {
-    owner("cards").durable()
+    ClosureEntities::<Card>::default().module("cards")
 }
 
 async fn ignore<T>(_: &(), _: &mut Entity<T>) -> Result<(), Status> {
@@ -28,7 +29,8 @@ async fn ignore<T>(_: &(), _: &mut Entity<T>) -> Result<(), Status> {
 
 #[tokio::test]
 async fn invalid_declaration_fails_the_start() {
-    let shared = [durable_cards(), owner("copies").durable()].map(|module| module.readable_by(["reader"]));
+    let shared = [durable_cards(), ClosureEntities::<Card>::default().second_module("copies")]
+        .map(|module| module.readable_by(["reader"]));
     let cases = [
         (vec![durable_cards().index(Index::<Card, u8>::new("it's", |_| None))], "invalid name \"it's\""),
         (vec![durable_cards().index(Index::<Card, u8>::new("", |_| None))], "invalid name \"\""),
@@ -37,11 +39,11 @@ async fn invalid_declaration_fails_the_start() {
         (vec![durable_cards().collection(LINES).collection(LINES)], "`lines` is declared twice"),
         (vec![durable_cards().index(Index::<u32, u8>::new("other", |_| None))], "`other` is declared for `u32`"),
         (vec![durable_cards().index(TEXT)], "`text` covers collection `lines`; register that"),
-        (vec![owner("cards").index(RANK)], "`rank` requires durable state"),
-        (vec![owner("cards").collection(LINES)], "`lines` requires durable state"),
-        (vec![owner("cards").readable_by(["reader"]), reader()], "only a module with durable entities"),
+        (vec![in_memory_cards().index(RANK)], "`rank` requires durable state"),
+        (vec![in_memory_cards().collection(LINES)], "`lines` requires durable state"),
+        (vec![in_memory_cards().readable_by(["reader"]), reader()], "only a module with durable entities"),
         (vec![durable_cards().on_delete(ignore::<u32>)], "requires durable entities of type `u32`"),
-        (vec![CardRig::new(indexed).entities_module().on_delete(ignore::<Card>)], "is a method of `()`"),
+        (vec![durable_cards().on_delete(ignore::<Card>)], "is a method of `()`"),
         (vec![durable_cards().readable_by(["typo"])], "module `typo` is not registered"),
         (vec![durable_cards(), reader()], "register it with `.readable_by([\"reader\"])`"),
         (vec![reader()], "no durable module has entities of type"),

@@ -9,8 +9,8 @@ use std::{
 
 use axum::{Router, extract::Path, routing::get};
 use outpost::{
-    App, BoxError, Call, Entities, Entity, Index, JobQueue, Module, Outbox, Outcome, Reply, Shards, Trace,
-    testing::NoServices,
+    App, BoxError, Call, Entity, Index, JobQueue, Module, Outbox, Outcome, Reply, Shards, StateClass, Trace,
+    WithServices, testing::NoServices,
 };
 use outpost_proto::admin::v1::{Backlog, MethodBacklog, TreeRequest};
 use outpost_testkit::{Setup, TestCluster, until};
@@ -33,11 +33,11 @@ mod v1 {
 
 use v1::{
     CacheHandle, Json, LedgerHandle, ProviderHandle,
-    cache_server::{CacheServer, KeyedCache},
-    ledger_server::{KeyedLedger, LedgerServer},
-    numbered_server::{KeyedNumbered, NumberedServer},
+    cache_server::KeyedCache,
+    ledger_server::KeyedLedger,
+    numbered_server::KeyedNumbered,
     provider_server::{Provider, ProviderServer},
-    sender_server::{KeyedSender, SenderServer},
+    sender_server::KeyedSender,
 };
 pub(super) use v1::{
     NumberedHandle, Plan, Receipt, SenderHandle, Task, numbered_server::NumberedCall, sender_server::SenderCall,
@@ -396,33 +396,27 @@ impl Program {
 
 fn sender(rig: &Arc<Rig>) -> Module {
     let rig = Arc::clone(rig);
-    let new = move |all: Entities<Vec<Record>>, outbox: Outbox<LedgerHandle>, _: CacheHandle, _: ProviderHandle| {
-        ready(Ok::<_, BoxError>(SenderServer::new(all.serve(Senders { rig: Arc::clone(&rig), outbox }))))
+    let new = move |outbox, _: CacheHandle, _: ProviderHandle| {
+        WithServices::<_, (v1::SenderHandle,)>::new(Senders { rig: Arc::clone(&rig), outbox })
     };
-    Module::new("sender", new).durable().sharded(Shards::new(4))
+    Module::entities("sender", new).sharded(Shards::new(4))
 }
 
 fn numbered(rig: &Arc<Rig>) -> Module {
     let rig = Arc::clone(rig);
-    let new = move |all: Entities<Vec<Record>>, outbox: Outbox<LedgerHandle>| {
-        ready(Ok::<_, BoxError>(NumberedServer::new(all.serve(Senders { rig: Arc::clone(&rig), outbox }))))
-    };
-    Module::new("numbered", new).durable().sharded(Shards::new(2))
+    let new = move |outbox| WithServices::<_, (v1::NumberedHandle,)>::new(Senders { rig: Arc::clone(&rig), outbox });
+    Module::entities("numbered", new).sharded(Shards::new(2))
 }
 
 fn ledger(rig: &Arc<Rig>) -> Module {
     let rig = Arc::clone(rig);
-    let new = move |all: Entities<Account>, others: LedgerHandle| {
-        ready(Ok::<_, BoxError>(LedgerServer::new(all.serve(Accounts { rig: Arc::clone(&rig), others }))))
-    };
-    Module::new("ledger", new).durable().sharded(Shards::new(2)).index(EMAIL)
+    let new = move |others| Accounts { rig: Arc::clone(&rig), others };
+    Module::entities("ledger", new).sharded(Shards::new(2)).index(EMAIL)
 }
 
 fn cache(rig: &Arc<Rig>) -> Module {
     let rig = Arc::clone(rig);
-    Module::new("cache", move |all: Entities<u64>| {
-        ready(Ok::<_, BoxError>(CacheServer::new(all.serve(Receiver(Arc::clone(&rig))))))
-    })
+    Module::entities("cache", move || Receiver(Arc::clone(&rig))).state(StateClass::Ephemeral).unsharded()
 }
 
 fn provider(rig: &Arc<Rig>) -> Module {

@@ -1,6 +1,6 @@
 //! Tests that neither an upgrade that adds a step nor its rollback strands a saga.
 
-use outpost::{BoxError, Entity, Outbox, Outcome, Reply};
+use outpost::{Entity, Outbox, Outcome, Reply};
 
 use super::*;
 
@@ -32,8 +32,8 @@ macro_rules! release {
 
         use v1::{
             AgencyHandle, Booking, Progress,
-            agency_server::{AgencyCall, AgencyServer, KeyedAgency},
-            trip_server::{KeyedTrip, TripCall, TripServer},
+            agency_server::{AgencyCall, KeyedAgency},
+            trip_server::{KeyedTrip, TripCall},
         };
 
         use super::*;
@@ -76,13 +76,9 @@ macro_rules! release {
         }
 
         pub(super) fn app() -> App {
-            let trips = async |all: Entities<History>, outbox: Outbox<AgencyHandle>| {
-                Ok::<_, BoxError>(TripServer::new(all.serve(Trips(outbox))))
-            };
-            let agency = async |all: Entities<u64>| Ok::<_, BoxError>(AgencyServer::new(all.serve(Agencies)));
             App::new("trips", $version)
-                .add(Module::new("trips", trips).durable().sharded(Shards::new(2)).descriptors(DESCRIPTORS))
-                .add(Module::new("agency", agency).durable().descriptors(DESCRIPTORS))
+                .add(Module::entities("trips", Trips).sharded(Shards::new(2)).descriptors(DESCRIPTORS))
+                .add(Module::entities("agency", || Agencies).unsharded().descriptors(DESCRIPTORS))
         }
     };
 }
