@@ -7,7 +7,6 @@ use syn::{Block, Expr, ImplItem, Item, Stmt, parse_quote};
 fn main() -> Result<(), Box<dyn Error>> {
     let files = [
         "proto/outpost/admin/v1/admin.proto",
-        "proto/outpost/cluster/v1/dedupe.proto",
         "proto/outpost/cluster/v1/cluster.proto",
         "proto/outpost/cluster/v1/link.proto",
         "proto/outpost/cluster/v1/broadcast.proto",

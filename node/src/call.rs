@@ -13,8 +13,7 @@
 //! common [`steps`], and every attempt produces an [`attempt::Attempt`].
 //!
 //! If a response is lost, the method's options determine what happens next. [`retry`] decides whether the call is
-//! retried, [`dedupe`](crate::host::dedupe) caches responses so that a retried call is not executed twice, and
-//! [`stream::resume`] resumes an interrupted response stream.
+//! retried, and [`stream::resume`] resumes an interrupted response stream.
 
 pub(crate) mod activity;
 pub(crate) mod attempt;

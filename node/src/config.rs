@@ -186,10 +186,6 @@ pub(crate) struct ClusterSettings {
     /// Whether a node with a stuck module (see `supervision.stuck_threshold`) hands its modules over and exits. If
     /// `false`, the stuck module is only reported.
     pub(crate) abort_when_stuck: bool,
-    /// Maximum number of responses that a module instance caches for methods with `(outpost.v1.delivery) = DEDUPE`.
-    pub(crate) dedupe_entries: usize,
-    /// Maximum total size of the responses in a module instance's dedupe cache.
-    pub(crate) dedupe_bytes: ByteSize,
 }
 
 impl ClusterSettings {
@@ -598,8 +594,6 @@ impl Default for ClusterSettings {
             takeover: true,
             bootstrap_timeout: HumanDuration::seconds(300),
             abort_when_stuck: true,
-            dedupe_entries: 10_000,
-            dedupe_bytes: ByteSize::mebibytes(16),
         }
     }
 }

@@ -19,7 +19,6 @@ pub use crate::server::ingress::fuzzing::{json_ingress, json_query, json_rules};
 use crate::{
     call::fast_path::serving::MuxRequest,
     config::{ConfigSources, Configuration, HumanDuration, JwtSettings, TokenAlgorithm},
-    host::dedupe::cache::{DedupeLimits, ResponseCache},
     link::frame,
     security::{
         ClientIdentity,
@@ -34,10 +33,9 @@ use crate::{
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 12] = [
+pub const TARGETS: [Target; 11] = [
     ("sealed_gossip", sealed_gossip),
     ("link_frames", link_frames),
-    ("cached_responses", cached_responses),
     ("placement_document", placement_document),
     ("placement_log", placement_log),
     ("configuration", configuration),
@@ -87,12 +85,6 @@ pub fn link_frames(data: &[u8]) {
     for response in MuxReply::decode(data).ok().into_iter().chain(in_stream) {
         let _ = frame::response(response);
     }
-}
-
-/// Decodes the input as the cached responses that are transferred with a module's state.
-pub fn cached_responses(data: &[u8]) {
-    let mut cache = ResponseCache::<()>::new(DedupeLimits { entries: 100, bytes: 1 << 20 });
-    let _ = cache.decode(data);
 }
 
 /// Parses the input as a placement document and checks that valid documents round-trip.

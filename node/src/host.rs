@@ -17,7 +17,6 @@
 
 pub(crate) mod admission;
 pub(crate) mod bulkhead;
-pub(crate) mod dedupe;
 pub(crate) mod deliveries;
 pub(crate) mod encoded;
 pub(crate) mod entity_admin;

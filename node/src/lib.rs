@@ -168,7 +168,7 @@ pub mod simulation {
 pub use broadcast::inbox::Gap;
 pub use call::{channel::Channel, handle::Handle, stream::Streaming};
 pub use config::{ConfigSources, Secret};
-pub use context::error_marks::{commit_anyway, retry_after, retryable};
+pub use context::error_marks::{commit_anyway, retry_after};
 pub use context::{caller::Caller, deadline::remaining, trace::Trace};
 pub use delivery::{
     call::Call,

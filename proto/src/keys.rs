@@ -101,8 +101,6 @@ pub mod metadata {
     pub const LOST_HOST: &str = "outpost-lost-host";
     /// The ID of a call, which stays the same across retries. Clients can supply their own ID.
     pub const CALL_ID: &str = "outpost-call-id";
-    /// The lowest epoch at which a previous attempt may have run. Set when a node retries a `DEDUPE` call.
-    pub const REPEAT: &str = "outpost-repeat";
 }
 
 /// Header names that are common in node-to-node calls.

@@ -92,7 +92,7 @@ impl MethodOptions {
 /// The properties of a method that determine whether its calls can be retried and who can make them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MethodDelivery {
-    /// Retry behavior when a response is lost. For streaming methods, `DEDUPE` is downgraded to `ONCE`.
+    /// Retry behavior when a response is lost.
     pub delivery: Delivery,
     /// Whether the method is unary.
     pub unary: bool,
@@ -112,9 +112,7 @@ pub fn deliveries(descriptors: &[u8], service: &str) -> Result<HashMap<String, M
     let read = |method: Method| {
         let options = method.options.unwrap_or_default();
         let unary = !method.client_streaming && !method.server_streaming;
-        // Streaming calls cannot be deduplicated. `outpost-build` rejects that combination, but other compilers don't.
-        let delivery =
-            Some(options.declared_delivery()).filter(|it| unary || *it != Delivery::Dedupe).unwrap_or_default();
+        let delivery = options.declared_delivery();
         let internal = options.internal || options.subscribe || options.retired || options.reply_to.is_some();
         let single_request = !method.client_streaming;
         (format!("/{service}/{}", method.name), MethodDelivery { delivery, unary, single_request, internal })
@@ -186,26 +184,21 @@ mod tests {
     }
 
     #[test]
-    fn delivery_is_once_without_option_or_for_dedupe_streams() {
+    fn delivery_is_once_without_option() {
         let methods = vec![
             Method { name: "Plain".to_owned(), ..Method::default() },
             method("Once", Delivery::Once, false),
             method("Idempotent", Delivery::Idempotent, true),
-            method("Dedupe", Delivery::Dedupe, false),
-            method("Impossible", Delivery::Dedupe, true),
         ];
         let service = |name: &str, method| Service { name: name.to_owned(), method, options: None };
-        let services =
-            vec![service("Cart", methods), service("Other", vec![method("Dedupe", Delivery::Dedupe, false)])];
+        let services = vec![service("Cart", methods), service("Other", vec![method("Other", Delivery::Once, false)])];
         let set = FileSet { file: vec![File { package: "shop".to_owned(), service: services }] };
         let found = deliveries(&set.encode_to_vec(), "shop.Cart").unwrap();
         let once = |unary| MethodDelivery { delivery: Delivery::Once, unary, single_request: true, internal: false };
         let expected = [
             ("/shop.Cart/Plain".to_owned(), once(true)),
             ("/shop.Cart/Once".to_owned(), once(true)),
-            ("/shop.Cart/Impossible".to_owned(), once(false)),
             ("/shop.Cart/Idempotent".to_owned(), MethodDelivery { delivery: Delivery::Idempotent, ..once(false) }),
-            ("/shop.Cart/Dedupe".to_owned(), MethodDelivery { delivery: Delivery::Dedupe, ..once(true) }),
         ];
         assert_eq!(found, HashMap::from(expected));
         assert!(deliveries(b"\xff\xff", "shop.Cart").is_err());
@@ -225,7 +218,6 @@ mod tests {
         assert_eq!(of(IdempotencyLevel::Idempotent, None), Delivery::Idempotent);
         assert_eq!(of(IdempotencyLevel::NoSideEffects, None), Delivery::Idempotent);
         assert_eq!(of(IdempotencyLevel::Idempotent, Some(Delivery::Once)), Delivery::Once);
-        assert_eq!(of(IdempotencyLevel::Idempotent, Some(Delivery::Dedupe)), Delivery::Dedupe);
     }
 
     #[test]

@@ -106,13 +106,6 @@ impl Routing {
                 "method `{name}` cannot use `resume` because it has no key to identify the shard to resume from; \
                  remove the option, or use `keyless = ANY` in a service with `entities = true`"
             )),
-            // 2 is the value of `Delivery.DEDUPE`.
-            Self::Any if option(&method.options(), "outpost.v1.delivery") == Some(Value::EnumNumber(2)) => {
-                Err(format!(
-                    "method `{name}` cannot use DEDUPE because it has no key, so a retry could reach a different \
-                     shard; remove the option"
-                ))
-            }
             Self::Any | Self::Each => Ok(Vec::new()),
         }
     }

@@ -2,7 +2,7 @@
 
 mod owners;
 
-use std::{path::Path, sync::Arc};
+use std::path::Path;
 
 use outpost::{App, BoxError, ConfigSources, Context, Module, Node};
 use outpost_testkit::until;
@@ -10,10 +10,6 @@ use outpost_tests::{
     ScriptedService, app,
     authority::{Authority, Kind, replace},
     cluster::{self, Setup, TestCluster, nodes},
-    deliveries::{
-        self, Ledger,
-        v1::{Work, deliveries_client::DeliveriesClient},
-    },
     tokens::{AUDIENCE, Bearer, ISSUER, TokenIssuer, key_set},
     v1::{
         Answer, Ask, Deed, KindsHandle,
@@ -354,35 +350,6 @@ async fn client_is_identified_by_certificate() {
         }
         drop(node);
     }
-}
-
-/// Two different clients use the same call ID for a deduplicated method.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cached_response_is_scoped_to_client() {
-    let files = AuthFiles::new("");
-    let ledger = Arc::new(Ledger::default());
-    let written = Arc::clone(&ledger);
-    let cluster = files.cluster(2).start_each(move |node| deliveries::app(node, &written)).await;
-    let ask = async |subject: &str, scopes: &str, node: &str| {
-        let token = files.issuer.token(subject, scopes, 600);
-        let mut request = Request::new(Work { text: "pay".to_owned(), ..Work::default() });
-        request.metadata_mut().insert("outpost-call-id", "order-1".parse().unwrap());
-        let response = DeliveriesClient::new(with_token(cluster.client(node), &token)).dedupe(request).await;
-        response.unwrap().into_inner().run
-    };
-    let home = cluster.host_of("deliveries").await;
-    let other = cluster.node_without("deliveries").await;
-    for node in [&home, &other] {
-        assert_eq!(ask("alice", "", node).await, 1);
-        assert_eq!(ask("bob", "", node).await, 2, "another client's call should run separately");
-        assert_eq!(ask("alice", "more", node).await, 1, "a new token for the same subject should hit the cache");
-    }
-    cluster.move_module("deliveries", &other).await;
-    assert_eq!(
-        (ask("alice", "", &home).await, ask("bob", "", &home).await),
-        (1, 2),
-        "cached responses should move with the module"
-    );
 }
 
 /// Calls from several clients share one ingress connection and one multiplexed stream between nodes.

@@ -17,18 +17,11 @@ use outpost_tests::{
 use tokio_stream::StreamExt as _;
 use tonic::{Code, IntoRequest as _, Request, Response, Status, transport};
 
-/// Starts a cluster in which cached responses move with the module.
+/// Starts a cluster in which the module is sealed before it moves.
 async fn cluster(setup: Setup) -> (TestCluster, Arc<Ledger>) {
     let ledger = Arc::new(Ledger::default());
     let written = Arc::clone(&ledger);
     (setup.start_each(move |node| deliveries::app(node, &written)).await, ledger)
-}
-
-/// Starts a cluster in which the module is stateless.
-async fn stateless(setup: Setup) -> (TestCluster, Arc<Ledger>) {
-    let ledger = Arc::new(Ledger::default());
-    let written = Arc::clone(&ledger);
-    (setup.start_each(move |node| deliveries::stateless_app(node, &written)).await, ledger)
 }
 
 fn work(text: &str, deed: Deed) -> Work {
@@ -49,10 +42,9 @@ fn header<'a>(status: &'a Status, key: &str) -> Option<&'a str> {
 enum Method {
     Once,
     Idempotent,
-    Dedupe,
 }
 
-const METHODS: [Method; 3] = [Method::Once, Method::Idempotent, Method::Dedupe];
+const METHODS: [Method; 2] = [Method::Once, Method::Idempotent];
 
 /// A client for the module.
 #[derive(Clone)]
@@ -67,13 +59,10 @@ impl TestClient {
         match (self.clone(), method) {
             (Self::Handle(handle), Method::Once) => handle.once(request).await,
             (Self::Handle(handle), Method::Idempotent) => handle.idempotent(request).await,
-            (Self::Handle(handle), Method::Dedupe) => handle.dedupe(request).await,
             (Self::Channel(mut client), Method::Once) => client.once(request).await,
             (Self::Channel(mut client), Method::Idempotent) => client.idempotent(request).await,
-            (Self::Channel(mut client), Method::Dedupe) => client.dedupe(request).await,
             (Self::Socket(mut client), Method::Once) => client.once(request).await,
             (Self::Socket(mut client), Method::Idempotent) => client.idempotent(request).await,
-            (Self::Socket(mut client), Method::Dedupe) => client.dedupe(request).await,
         }
     }
 }
@@ -114,7 +103,7 @@ async fn every_method_behaves_the_same_however_it_is_called() {
             assert!(!keys.collect::<String>().contains(keys::PREFIX), "{text}: {response:?}");
             let done = response.into_inner();
             assert_eq!((done.text.as_str(), done.run, done.payload.len()), (text.as_str(), 1, 1000));
-            assert_eq!(done.call_id.len(), if method == Method::Dedupe { 32 } else { 0 }, "{text}");
+            assert_eq!(done.call_id, "", "{text}");
 
             let id = format!("{text}!").replace([' ', ','], "-");
             let done =
@@ -171,88 +160,13 @@ async fn resume_fields_may_be_optional_and_rust_keywords() {
     assert!(lines.message().await.unwrap().is_none());
 }
 
-// ---- Cached responses ----
-
-#[tokio::test]
-async fn calls_with_same_id_run_once_and_share_response() {
-    let (cluster, ledger) = cluster(nodes(2)).await;
-    cluster.host_of("deliveries").await;
-    for deed in [Deed::Unspecified, Deed::Fail, Deed::Panic] {
-        let text = format!("{deed:?}");
-        let mut first = None;
-        for (name, client_kind) in clients(&cluster) {
-            let response = client_kind.call(Method::Dedupe, with_id(work(&text, deed), &text)).await;
-            let response = match response {
-                Ok(response) => Ok((response.metadata().get("said").cloned(), response.into_inner())),
-                Err(status) => {
-                    let proof = status.metadata().get_bin("proof-bin").cloned();
-                    Err((status.code(), status.message().to_owned(), status.details().to_owned(), proof))
-                }
-            };
-            assert_eq!(first.get_or_insert_with(|| response.clone()), &response, "{text}: {name}");
-        }
-        assert_eq!(ledger.runs(&text).len(), 1, "{text}");
-    }
-    for (name, client_kind) in clients(&cluster) {
-        let call = async || {
-            client_kind.call(Method::Dedupe, with_id(work(&name, Deed::Stumble), &name.replace(' ', "-"))).await
-        };
-        assert_eq!(call().await.unwrap_err().message(), "not yet", "{name}");
-        assert_eq!([call().await.unwrap().get_ref().run, call().await.unwrap().get_ref().run], [2, 2], "{name}");
-    }
-    // Cached responses move with the module.
-    let kept = async |client_kind: &TestClient| {
-        client_kind.call(Method::Dedupe, with_id(work("moved", Deed::Unspecified), "moved")).await
-    };
-    let first = kept(&clients(&cluster)[0].1).await.unwrap().into_inner();
-    for _ in 0..2 {
-        cluster.move_module("deliveries", &cluster.node_without("deliveries").await).await;
-        for (name, client_kind) in clients(&cluster) {
-            assert_eq!(kept(&client_kind).await.unwrap().into_inner(), first, "{name}");
-        }
-    }
-    // Other delivery modes do not cache responses.
-    for run in 1..=2 {
-        let once = clients(&cluster)[0].1.call(Method::Once, with_id(work("once", Deed::Unspecified), "once")).await;
-        assert_eq!(once.unwrap().into_inner().run, run);
-    }
-}
-
-#[tokio::test]
-async fn second_call_with_the_same_id_waits_for_the_first() {
-    let (cluster, ledger) = cluster(nodes(2)).await;
-    cluster.host_of("deliveries").await;
-    let mut calls = tokio::task::JoinSet::new();
-    for (_, client_kind) in clients(&cluster) {
-        calls.spawn(async move { client_kind.call(Method::Dedupe, with_id(work("held", Deed::Hold), "held")).await });
-    }
-    // The call keeps running even if the original caller disconnects.
-    ledger.started("held", 1).await;
-    calls.abort_all();
-    while calls.join_next().await.is_some() {}
-    let (_, client_kind) = clients(&cluster).remove(0);
-    let late = client_kind.call(Method::Dedupe, with_id(work("held", Deed::Hold), "held"));
-    let (late, ()) = tokio::join!(late, async { ledger.let_go() });
-    assert_eq!((late.unwrap().into_inner().run, ledger.runs("held").len()), (1, 1));
-}
-
-#[tokio::test]
-async fn oldest_cached_responses_are_evicted() {
-    let (cluster, ledger) = cluster(nodes(1).set("cluster.dedupe_entries", "2")).await;
-    let handle: DeliveriesHandle = cluster.handle("n1");
-    for text in ["a", "b", "c", "c", "b", "a"] {
-        handle.dedupe(with_id(work(text, Deed::Unspecified), text)).await.unwrap();
-    }
-    assert_eq!(["a", "b", "c"].map(|text| ledger.runs(text).len()), [2, 1, 1]);
-}
-
 #[tokio::test]
 async fn a_request_that_is_too_large_is_not_run() {
     let (cluster, ledger) = cluster(nodes(2)).await;
     cluster.host_of("deliveries").await;
-    for (name, client_kind) in clients(&cluster) {
+    for (name, client_kind) in clients(&cluster).into_iter().filter(|(name, _)| name.ends_with("socket")) {
         let request = Work { payload: vec![0; 5 << 20], ..work("large", Deed::Unspecified) };
-        let status = client_kind.call(Method::Dedupe, request.into_request()).await.unwrap_err();
+        let status = client_kind.call(Method::Once, request.into_request()).await.unwrap_err();
         assert_eq!(status.code(), Code::ResourceExhausted, "{name}");
         assert_eq!(header(&status, keys::OUTCOME), Some("not-executed"), "{name}");
     }
@@ -277,41 +191,10 @@ fn clients_on_n2(cluster: &TestCluster) -> Vec<(String, TestClient)> {
 }
 
 #[tokio::test]
-async fn lost_response_is_replayed_without_rerun() {
-    let (cluster, ledger, proxy) = apart().await;
-    for (name, client_kind) in clients_on_n2(&cluster) {
-        // Establish the connection first, because no request is sent until the peer has responded.
-        client_kind.call(Method::Dedupe, work("before", Deed::Unspecified).into_request()).await.unwrap();
-        let call = client_kind.call(Method::Dedupe, work(&name, Deed::Unspecified).into_request());
-        proxy.drop_responses();
-        let cut = async {
-            ledger.started(&name, 1).await;
-            proxy.cut();
-        };
-        let (response, ()) = within("the response", async { tokio::join!(call, cut) }).await;
-        assert_eq!((response.unwrap().into_inner().run, ledger.runs(&name).len()), (1, 1), "{name}");
-    }
-}
-
-#[tokio::test]
-async fn retry_receives_response_of_orphaned_call() {
-    let (cluster, ledger, proxy) = apart().await;
-    let handle: DeliveriesHandle = cluster.handle("n2");
-    let call = handle.dedupe(work("held", Deed::Hold));
-    let cut = async {
-        ledger.started("held", 1).await;
-        proxy.cut();
-        ledger.let_go();
-    };
-    let (response, ()) = within("the response", async { tokio::join!(call, cut) }).await;
-    assert_eq!((response.unwrap().into_inner().run, ledger.runs("held").len()), (1, 1));
-}
-
-#[tokio::test]
 async fn only_idempotent_call_is_retried_after_lost_response() {
     let (cluster, ledger, proxy) = apart().await;
     for (name, client_kind) in clients_on_n2(&cluster) {
-        for method in [Method::Once, Method::Idempotent] {
+        for method in METHODS {
             let text = format!("{name}, {method:?}");
             client_kind.call(method, work("before", Deed::Unspecified).into_request()).await.unwrap();
             let call = client_kind.call(method, work(&text, Deed::Unspecified).into_request());
@@ -345,7 +228,7 @@ async fn only_idempotent_call_is_retried_after_lost_response() {
 async fn request_too_large_to_buffer_is_not_retried() {
     let (cluster, ledger, proxy) = apart().await;
     let handle: DeliveriesHandle = cluster.handle("n2");
-    let call = handle.dedupe(Work { payload: vec![0; 200 << 10], ..work("large", Deed::Hold) });
+    let call = handle.idempotent(Work { payload: vec![0; 300 << 10], ..work("large", Deed::Hold) });
     let cut = async {
         ledger.started("large", 1).await;
         proxy.cut();
@@ -356,27 +239,7 @@ async fn request_too_large_to_buffer_is_not_retried() {
         (header(&status, keys::OUTCOME), header(&status, keys::REASON)),
         (Some("unknown"), Some("connection-lost"))
     );
-    // The error includes the call ID, so the caller can retry safely.
-    let id = header(&status, keys::CALL_ID).unwrap().to_owned();
-    ledger.let_go();
-    let again = handle.dedupe(with_id(Work { payload: vec![0; 200 << 10], ..work("large", Deed::Hold) }, &id)).await;
-    assert_eq!((again.unwrap().into_inner().run, ledger.runs("large").len()), (1, 1));
-}
-
-/// A stateless module transfers nothing when it moves, including its dedupe cache.
-#[tokio::test]
-async fn stateless_module_loses_cached_responses_on_move() {
-    let (cluster, ledger) = stateless(nodes(2)).await;
-    let home = cluster.host_of("deliveries").await;
-    let other = cluster.node_without("deliveries").await;
-    let handle: DeliveriesHandle = cluster.handle(&other);
-    for run in [1, 1] {
-        let response = handle.dedupe(with_id(work("kept", Deed::Unspecified), "kept")).await.unwrap().into_inner();
-        assert_eq!((response.run, response.node), (run, home.clone()));
-    }
-    cluster.move_module("deliveries", &other).await;
-    assert_eq!(handle.dedupe(with_id(work("kept", Deed::Unspecified), "kept")).await.unwrap().into_inner().run, 2);
-    assert_eq!(ledger.runs("kept"), [home, other]);
+    assert_eq!(ledger.runs("large").len(), 1);
 }
 
 // ---- Moves ----
@@ -440,15 +303,6 @@ async fn idempotent_call_cancelled_by_move_is_retried() {
 }
 
 #[tokio::test]
-async fn deduplicated_call_cancelled_by_move_is_not_rerun() {
-    let (ended, ledger) = cancel_by_move(Method::Dedupe).await;
-    for (name, ended) in &ended {
-        assert_cancelled(name, ended);
-        assert!(ledger.runs(name).len() <= 1, "{name}");
-    }
-}
-
-#[tokio::test]
 async fn retry_does_not_wait_for_permit_of_earlier_attempt() {
     let (cluster, ledger) = cluster(nodes(2).set("cluster.seal_timeout", "100ms")).await;
     cluster.try_apply("[module.deliveries]\nconcurrency = 1\nqueue_timeout = \"1h\"").await.unwrap();
@@ -457,11 +311,12 @@ async fn retry_does_not_wait_for_permit_of_earlier_attempt() {
     let moved = async {
         ledger.started("cut", 1).await;
         cluster.move_module("deliveries", &target).await;
+        ledger.started("cut", 2).await;
+        ledger.let_go();
     };
-    // Each retry receives the cached cancellation error on the node where the call started.
-    let call = within("the call to complete", client.dedupe(work("cut", Deed::Hold)));
+    let call = within("the call to complete", client.idempotent(work("cut", Deed::Hold)));
     let (ended, ()) = tokio::join!(call, moved);
-    assert_cancelled("cut", &ended.map(Response::into_inner));
+    assert_eq!(ended.unwrap().into_inner().run, 2);
 }
 
 #[tokio::test]

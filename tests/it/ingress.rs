@@ -26,10 +26,6 @@ use outpost_tests::{
     CallCounters, ScriptedService, app,
     clients::was_not_read,
     cluster::nodes,
-    deliveries::{
-        self,
-        v1::{Done, Work},
-    },
     frames::{self, ACK, END_HEADERS, END_STREAM, PREFACE, RawConnection, frame, grpc_headers, kind},
     proxy::Proxy,
     scrape,

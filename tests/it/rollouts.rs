@@ -67,10 +67,6 @@ impl Counter for Unserved {
         Err(Status::unimplemented("no test calls this version"))
     }
 
-    async fn add_once(&self, _: Request<Step>) -> Result<Response<Count>, Status> {
-        Err(Status::unimplemented("no test calls this version"))
-    }
-
     async fn get(&self, _: Request<Step>) -> Result<Response<Count>, Status> {
         Err(Status::unimplemented("no test calls this version"))
     }

@@ -40,7 +40,6 @@ fn pure_cores_do_no_io() {
         "node/src/delivery/events/lanes.rs",
         "node/src/store/batch.rs",
         "node/src/store/condition.rs",
-        "node/src/host/dedupe/cache.rs",
         "node/src/consensus/log/clocks/majority.rs",
         "node/src/consensus/view.rs",
         "node/src/supervision/escalation.rs",

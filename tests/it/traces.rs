@@ -239,7 +239,7 @@ async fn direct_call_errors_are_exact_and_unknown_methods_add_no_series() {
 }
 
 #[tokio::test]
-async fn layers_run_before_dedupe_cache() {
+async fn layer_runs_once_after_the_interceptors_of_a_handle() {
     // The layer removes the `pass` key, so it would reject a call that went through it twice.
     let layer = |mut request: Request<()>| {
         request.metadata_mut().remove("pass").map(|_| request).ok_or(Status::unauthenticated(""))
@@ -252,6 +252,6 @@ async fn layers_run_before_dedupe_cache() {
         }
     };
     let handle = cluster.handle::<DeliveriesHandle>("n1").with_interceptor(adding("outpost-call-id"));
-    assert_eq!(handle.with_interceptor(adding("pass")).dedupe(Work::default()).await.unwrap().get_ref().call_id, "1");
-    assert_eq!(handle.dedupe(Work::default()).await.unwrap_err().code(), Code::Unauthenticated);
+    assert_eq!(handle.with_interceptor(adding("pass")).once(Work::default()).await.unwrap().get_ref().call_id, "1");
+    assert_eq!(handle.once(Work::default()).await.unwrap_err().code(), Code::Unauthenticated);
 }

@@ -101,8 +101,7 @@ impl Worker {
         let work = request.into_inner();
         let run = self.ledger.begin(&work.text, &self.node);
         match work.deed() {
-            Deed::Stumble if run == 1 => return Err(outpost::retryable(Status::unavailable("not yet"))),
-            Deed::Unspecified | Deed::Stumble => {}
+            Deed::Unspecified => {}
             Deed::Fail => return Err(failure()),
             Deed::Panic => panic!("as it was asked to"),
             Deed::Hold => {
@@ -133,10 +132,6 @@ impl Deliveries for Worker {
     }
 
     async fn idempotent(&self, request: Request<Work>) -> Result<Response<Done>, Status> {
-        self.work(request).await
-    }
-
-    async fn dedupe(&self, request: Request<Work>) -> Result<Response<Done>, Status> {
         self.work(request).await
     }
 
@@ -183,7 +178,7 @@ pub fn stateless_app(node: &str, ledger: &Arc<Ledger>) -> App {
     App::new("deliveries", "1.0.0").add(module(node, ledger).stateless())
 }
 
-/// Returns an application in which the module's dedupe cache is transferred during moves.
+/// Returns an application in which the module is sealed before it moves, as a stateful one is.
 #[must_use]
 pub fn app(node: &str, ledger: &Arc<Ledger>) -> App {
     App::new("deliveries", "1.0.0").add(module(node, ledger).state(StateClass::Ephemeral))

@@ -96,13 +96,9 @@ impl Worker for Workers {
             Ending::OutpostError => {
                 let mut request = Request::new(errand);
                 request.metadata_mut().insert("outpost-call-id", MetadataValue::from_static("not a valid ID"));
-                worker.run_once(request).await?;
+                worker.run(request).await?;
             }
         }
         Ok(Response::new(errand.owner))
-    }
-
-    async fn run_once(&self, _: Request<Errand>) -> Result<Response<()>, Status> {
-        Ok(Response::new(()))
     }
 }

@@ -101,7 +101,7 @@ pub fn counter(rig: &Arc<CounterControls>, tune: Tune) -> Module {
         }
         Ok(Counters { rig: Arc::clone(&rig), ctx, others })
     };
-    tune(clear_entity_defaults(Module::entities("counter", new))).public_methods(["Add", "AddOnce", "Get"])
+    tune(clear_entity_defaults(Module::entities("counter", new))).public_methods(["Add", "Get"])
 }
 
 /// An implementation of `Counter` with the state `T`, for modules that only need to start.
@@ -112,10 +112,6 @@ impl<T: EntityState> KeyedCounter for IdleCounter<T> {
     type State = T;
 
     async fn add(&self, _: &mut Entity<T>, _: Step) -> Result<Count, Status> {
-        Err(Status::unimplemented("no test calls this version"))
-    }
-
-    async fn add_once(&self, _: &mut Entity<T>, _: Step) -> Result<Count, Status> {
         Err(Status::unimplemented("no test calls this version"))
     }
 
@@ -156,7 +152,7 @@ impl KeyedCounter for Counters {
         self.rig.firings.fetch_add(counter.idempotency_key().is_some().into(), SeqCst);
         match later.map(|later| *later) {
             Some(Later { step: Some(step), after_ms, every_ms }) => {
-                let once = CounterCall::add_once(&step).after(Duration::from_millis(after_ms));
+                let once = CounterCall::add(&step).after(Duration::from_millis(after_ms));
                 counter
                     .remind("later", if every_ms > 0 { once.every(Duration::from_millis(every_ms)) } else { once })?;
             }
@@ -165,10 +161,6 @@ impl KeyedCounter for Counters {
             None => {}
         }
         Ok(before)
-    }
-
-    async fn add_once(&self, counter: &mut Entity<i64>, step: Step) -> Result<Count, Status> {
-        self.add(counter, step).await
     }
 
     async fn get(&self, counter: &Entity<i64>, step: Step) -> Result<Count, Status> {

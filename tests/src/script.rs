@@ -97,7 +97,7 @@ impl Actors {
     fn send(&self, log: &mut Entity<Labels>, script: &Script) -> Result<(), Status> {
         match script.via() {
             Via::Call => self.outbox.send(log, ActorCall::run(script)),
-            Via::DedupeCall => self.outbox.send(log, ActorCall::run_once(script)),
+            Via::OtherCall => self.outbox.send(log, ActorCall::run_other(script)),
             Via::Event => self.events.publish(log, script),
             Via::Reminder if script.every_ms == 0 => {
                 log.remind(&script.label, ActorCall::run(script).after(Duration::ZERO))
@@ -141,7 +141,7 @@ impl KeyedActor for Actors {
         Ok(Log { labels: log.to_vec() })
     }
 
-    async fn run_once(&self, log: &mut Entity<Labels>, script: Script) -> Result<Log, Status> {
+    async fn run_other(&self, log: &mut Entity<Labels>, script: Script) -> Result<Log, Status> {
         self.run(log, script).await
     }
 

@@ -25,14 +25,14 @@ use std::{borrow::Cow, sync::Arc, time::Duration};
 
 use arc_swap::Guard;
 use futures_util::future::BoxFuture;
-use outpost_proto::{id::NodeId, options::MethodDelivery, shard::Key, v1::Delivery};
+use outpost_proto::{id::NodeId, options::MethodDelivery, v1::Delivery};
 use tokio::time::Instant;
 use tonic::Status;
 
 use super::{
     attempt::{Attempt, AttemptResponse, RetryWhen},
     retry::pending::PendingRequest,
-    shard::{ShardAddress, fan_out, key_field::ShardLookup},
+    shard::{ShardAddress, fan_out},
     slot::Slot,
     target::SlotTarget,
     waiting::ModuleWait,
@@ -214,21 +214,8 @@ impl<'a> Dispatch<'a> {
             return Ok(search.missed("the module is starting or moving", RetryWhen::AfterChange));
         };
         search.wait = None;
-        // Look up the delivery mode again, because a call that had to wait may have arrived before it was known.
-        let delivery = self.slot.service.deliveries.of(self.path).delivery;
-        let hash = self.address.and_then(ShardAddress::hash);
-        let response = execution.serve(self.take(search)?, delivery, hash, |message| self.read_key(message)).await?;
+        let response = execution.serve(self.take(search)?).await?;
         Ok(Attempt::Response(AttemptResponse { pass: Some(execution.pass), ..AttemptResponse::of(response) }))
-    }
-
-    /// Returns the shard or entity key in an encoded request, or `None` if the request has no valid key.
-    fn read_key(&self, message: &[u8]) -> Option<Key> {
-        let reader = match self.slot.router().and_then(|router| router.methods.get(self.path)) {
-            Some(ShardLookup::Key(reader)) => reader,
-            Some(ShardLookup::Any | ShardLookup::Each) => return None,
-            None => self.slot.service.key_reader(self.path)?,
-        };
-        reader.read(message).ok()
     }
 
     /// Dispatches the call to the new shards after its original target has been split.

@@ -90,7 +90,7 @@ pub(crate) fn initial_placement(slot: &Slot, path: &str, method: MethodDelivery)
     match &**slot.target() {
         SlotTarget::HostSet(hosts) if takes_fast_path(hosts, method) => StreamPlacement::WithConnection,
         // We don't know the shard yet. If it turns out to be local, the call changes tasks at that point.
-        SlotTarget::Split if is_direct(method) => StreamPlacement::WithConnection,
+        SlotTarget::Split if method.unary => StreamPlacement::WithConnection,
         SlotTarget::Local(_) if slot.service.inline_tracker(path).is_some_and(|method| method.runs_inline()) => {
             StreamPlacement::Inline
         }
@@ -98,19 +98,12 @@ pub(crate) fn initial_placement(slot: &Slot, path: &str, method: MethodDelivery)
     }
 }
 
-/// Returns `true` if the method can be called without going through its tonic server.
-///
-/// Deduplicated methods are excluded because only the general path consults the dedupe cache.
-pub(super) fn is_direct(method: MethodDelivery) -> bool {
-    method.unary && method.delivery != Delivery::Dedupe
-}
-
 /// Returns `true` if calls to the method are eligible for the fast path.
 ///
 /// If this node is one of the hosts, host selection is left to the general path. Selecting a host twice would bias the
 /// choice toward the remote hosts.
 fn takes_fast_path(hosts: &HostSet, method: MethodDelivery) -> bool {
-    hosts.here.is_none() && is_direct(method)
+    hosts.here.is_none() && method.unary
 }
 
 impl<'a> FastPath<'a> {

@@ -30,7 +30,7 @@ use super::{
         response::{self, CallBody},
     },
     external::ExternalCall,
-    fast_path::{FastPath, NOT_SENT, here::LocalAttempt, is_direct},
+    fast_path::{FastPath, NOT_SENT, here::LocalAttempt},
     memory::Reservation,
     shard::{ShardAddress, first_message, key_field::ShardLookup},
     slot::Slot,
@@ -45,7 +45,7 @@ use crate::{
         caller::BaggageGuard,
         deadline, delivery,
         error::CallError,
-        headers::{self, CALL_ID},
+        headers,
         message::{PREFIX, Request, Response, clone_head, code_in},
         origin::CallOrigin,
         web::WebResponseInfo,
@@ -95,8 +95,6 @@ struct CallParams {
     context: CallContext,
     /// Deadline to enforce, or `None` if there is no deadline or an outer call already enforces it.
     deadline: Option<Instant>,
-    /// Call ID that the caller can use to retry the call safely.
-    call_id: Option<HeaderValue>,
 }
 
 /// The state of a call that is handed over to the general path.
@@ -154,20 +152,20 @@ impl IncomingCall {
             None => (self.recorder(path.path(), method), None),
         };
         async move {
-            let CallParams { context, deadline, call_id } = match self.begin(path.path(), method, &mut recorder) {
+            let CallParams { context, deadline } = match self.begin(path.path(), &mut recorder) {
                 Ok(params) => params,
-                Err(error) => return CallResponse::Response(reject(error.into(), &mut recorder, None)),
+                Err(error) => return CallResponse::Response(reject(error.into(), &mut recorder)),
             };
             // The request counts against the node's memory limit until the response starts.
             let (_reservation, requests) = match self.receive(deadline).await {
                 Ok(received) => received,
-                Err(status) => return CallResponse::Response(reject(status, &mut recorder, call_id)),
+                Err(status) => return CallResponse::Response(reject(status, &mut recorder)),
             };
             let mut address = None;
             if self.slot.router().is_some() {
                 address = match deadline::within(deadline, Box::pin(self.address(path.path())).as_mut()).await {
                     Ok(address) => address,
-                    Err(status) => return CallResponse::Response(reject(status, &mut recorder, call_id)),
+                    Err(status) => return CallResponse::Response(reject(status, &mut recorder)),
                 };
             }
             let first = match (first, address) {
@@ -185,7 +183,7 @@ impl IncomingCall {
                     CallResponse::Message { fields, message, in_flight: self.in_flight }
                 }
                 first => {
-                    let params = CallParams { context, deadline, call_id };
+                    let params = CallParams { context, deadline };
                     let first = first.map(|attempt| attempt.into_attempt_response().ok()).transpose();
                     let call = ReceivedCall { path, method, params, recorder, address, requests };
                     // Boxed so that the general path doesn't increase the size of the future for fast-path calls.
@@ -200,7 +198,7 @@ impl IncomingCall {
     /// `first` is the result of the fast-path attempt, or `None` if that attempt did not reach the module.
     async fn dispatch(mut self, call: ReceivedCall, first: Option<Result<AttemptResponse, Status>>) -> Response {
         let ReceivedCall { path, method, params, mut recorder, address, requests } = call;
-        let CallParams { context, deadline, call_id } = params;
+        let CallParams { context, deadline } = params;
         let mut ongoing = None;
         let result = match first {
             // The fast-path result is final unless the retry loop has to inspect it.
@@ -233,7 +231,7 @@ impl IncomingCall {
         };
         let AttemptResponse { mut response, pass, from, shard } = match result {
             Ok(result) => result,
-            Err(status) => return reject(status, &mut recorder, call_id),
+            Err(status) => return reject(status, &mut recorder),
         };
         let slot = shard.unwrap_or(self.slot);
         if let Some(pass) = &pass
@@ -241,7 +239,6 @@ impl IncomingCall {
         {
             headers::write_epoch(response.headers_mut(), pass.epoch(), slot.shard().fence());
         }
-        let is_framework_error = headers::is_framework_error(response.headers());
         let may_be_long_lived = read_head(&slot, response.headers_mut(), &mut recorder);
         let is_proxied_stream = from.is_some() && !method.unary;
         if !method.unary
@@ -263,7 +260,6 @@ impl IncomingCall {
             body.recorder = Some(recorder);
             Body::new(body)
         });
-        let response = if is_framework_error { with_call_id(response, call_id) } else { response };
         // Buffer a client's unary response, so that a client that never reads it cannot hold on to the call's permit.
         if method.unary && self.origin == CallOrigin::Client { response::drain(response).await } else { response }
     }
@@ -280,12 +276,7 @@ impl IncomingCall {
     }
 
     /// Builds the call context, starts observing the call, and sheds it if the node is overloaded.
-    fn begin(
-        &mut self,
-        path: &str,
-        method: MethodDelivery,
-        recorder: &mut CallRecorder,
-    ) -> Result<CallParams, CallError> {
+    fn begin(&mut self, path: &str, recorder: &mut CallRecorder) -> Result<CallParams, CallError> {
         let timeout = self.request.headers().get(deadline::NAME).map(HeaderValue::as_bytes);
         // A call made by a module inherits the current call context, whereas a call from another node or an identified
         // client carries its own.
@@ -311,10 +302,8 @@ impl IncomingCall {
                 context.deadline,
             )?;
         }
-        let is_deduplicated = method.delivery == Delivery::Dedupe;
-        delivery::ensure_call_id(self.request.headers_mut(), is_deduplicated)?;
-        let call_id = if is_deduplicated { self.request.headers().get(CALL_ID).cloned() } else { None };
-        Ok(CallParams { context, deadline, call_id })
+        delivery::check_call_id(self.request.headers())?;
+        Ok(CallParams { context, deadline })
     }
 
     /// Receives the request.
@@ -411,14 +400,14 @@ impl IncomingCall {
                 return deadline::within(deadline, pin!(fast_path.forward(request, requester, location))).await;
             }
             (SlotTarget::External(external), Upload::Whole(message))
-                if is_direct(method) && !is_forwarded && external.limiter.is_none() =>
+                if method.unary && !is_forwarded && external.limiter.is_none() =>
             {
                 let call = ExternalCall { slot, upstream: &external.upstream, method, context, location };
                 // Boxed so that this branch doesn't increase the size of the future for other calls.
                 let mut attempt = Box::pin(call.unary(clone_head(request), message, requester));
                 return deadline::within(deadline, attempt.as_mut()).await;
             }
-            (SlotTarget::Local(_), Upload::Whole(message)) if is_direct(method) => message,
+            (SlotTarget::Local(_), Upload::Whole(message)) if method.unary => message,
             _ => return Ok(NOT_SENT),
         };
         // The call may have to wait, so release the target. Otherwise it would keep an instance alive after the module
@@ -454,16 +443,9 @@ fn read_head(slot: &Slot, head: &mut HeaderMap, recorder: &mut CallRecorder) -> 
 }
 
 /// Records a call that failed without a response from the module, and converts the error into a response.
-fn reject(status: Status, recorder: &mut CallRecorder, call_id: Option<HeaderValue>) -> Response {
+fn reject(status: Status, recorder: &mut CallRecorder) -> Response {
     recorder.close(status.code());
-    with_call_id(status.into_http(), call_id)
-}
-
-fn with_call_id(mut response: Response, call_id: Option<HeaderValue>) -> Response {
-    if let Some(call_id) = call_id {
-        response.headers_mut().insert(CALL_ID, call_id);
-    }
-    response
+    status.into_http()
 }
 
 #[cfg(test)]

@@ -32,8 +32,6 @@ pub(crate) struct ModuleInfo {
     pub(crate) name: ModuleName,
     pub(crate) observer: Arc<ModuleObserver>,
     pub(crate) host: Arc<HostedModule>,
-    /// Whether the dedupe cache is transferred when the module moves.
-    pub(super) dedupe_cache_moves: bool,
     /// Methods that external clients are allowed to call.
     pub(crate) public: PublicMethods,
     pub(super) callers: CallPolicy,
@@ -57,7 +55,6 @@ pub(crate) struct ModuleInfo {
 /// Per-module options derived from the program and the node's settings.
 #[derive(Default)]
 pub(crate) struct ModuleCallOptions {
-    pub(crate) dedupe_cache_moves: bool,
     pub(crate) public: PublicMethods,
     pub(crate) callers: CallPolicy,
     pub(crate) queue_limits: QueueLimits,
@@ -81,16 +78,7 @@ impl ModuleInfo {
     }
 
     fn at(site: PollSite, name: ModuleName, options: ModuleCallOptions) -> Arc<Self> {
-        let ModuleCallOptions {
-            dedupe_cache_moves,
-            public,
-            callers,
-            queue_limits,
-            hinted,
-            lag,
-            inline_threshold,
-            layers,
-        } = options;
+        let ModuleCallOptions { public, callers, queue_limits, hinted, lag, inline_threshold, layers } = options;
         let observer = ModuleObserver::new(name.clone(), layers);
         let host = HostedModule::new(Arc::clone(&observer), site, lag);
         Arc::new(Self {
@@ -98,7 +86,6 @@ impl ModuleInfo {
             name,
             observer,
             host,
-            dedupe_cache_moves,
             public,
             callers,
             router: OnceLock::new(),

@@ -77,21 +77,9 @@ pub(crate) struct AttemptCounter(u32);
 impl AttemptCounter {
     /// Records a failed attempt that may have been executed. Returns the delay before the next attempt, or `None` if
     /// the call must not be retried.
-    ///
-    /// `sees_cache` indicates whether a retry is guaranteed to see the dedupe cache of the previous attempt. This is not the
-    /// case if the module has several instances or moves without its cache.
-    pub(crate) fn next_delay(
-        &mut self,
-        delivery: Delivery,
-        sees_cache: bool,
-        budget: &RetryBudget,
-    ) -> Option<Duration> {
+    pub(crate) fn next_delay(&mut self, delivery: Delivery, budget: &RetryBudget) -> Option<Duration> {
         self.0 += 1;
-        let is_safe = match delivery {
-            Delivery::Once => false,
-            Delivery::Idempotent => true,
-            Delivery::Dedupe => sees_cache,
-        };
+        let is_safe = delivery == Delivery::Idempotent;
         // Charge the budget even if this call isn't retryable.
         let is_within_budget = budget.failed();
         if is_within_budget && is_safe && self.0 < MAX_ATTEMPTS { Some(RETRY.jittered(self.0)) } else { None }
@@ -176,7 +164,7 @@ mod tests {
         let budget = RetryBudget::default();
         let mut attempts = AttemptCounter::default();
         let delays: Vec<Duration> =
-            std::iter::from_fn(|| attempts.next_delay(Delivery::Idempotent, true, &budget)).take(20).collect();
+            std::iter::from_fn(|| attempts.next_delay(Delivery::Idempotent, &budget)).take(20).collect();
         assert_eq!(delays.len(), 4);
         for (delay, nominal) in delays.iter().zip([50, 100, 200, 400].map(Duration::from_millis)) {
             assert!((nominal.mul_f64(0.79)..nominal.mul_f64(1.21)).contains(delay), "{delays:?}");
@@ -185,12 +173,8 @@ mod tests {
 
     #[test]
     fn only_safe_calls_are_retried() {
-        let next_delay = |delivery, sees_cache| {
-            AttemptCounter::default().next_delay(delivery, sees_cache, &RetryBudget::default()).is_some()
-        };
-        assert_eq!([next_delay(Delivery::Once, false), next_delay(Delivery::Once, true)], [false, false]);
-        assert_eq!([next_delay(Delivery::Idempotent, false), next_delay(Delivery::Idempotent, true)], [true, true]);
-        assert_eq!([next_delay(Delivery::Dedupe, false), next_delay(Delivery::Dedupe, true)], [false, true]);
+        assert!(AttemptCounter::default().next_delay(Delivery::Once, &RetryBudget::default()).is_none());
+        assert!(AttemptCounter::default().next_delay(Delivery::Idempotent, &RetryBudget::default()).is_some());
     }
 
     #[test]

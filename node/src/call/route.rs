@@ -100,7 +100,7 @@ impl Route {
     /// This authorizes the caller, determines the deadline, and resolves the service's current location. It also
     /// removes everything from the request that would not survive a network hop, including extensions.
     ///
-    /// `L` is the trait that will be passed to [`HandleCall::local`], or `()` if the call is never made directly.
+    /// `L` is the trait that will be passed to [`HandleCall::local`].
     ///
     /// # Errors
     ///
@@ -568,7 +568,7 @@ impl HandleCall<'_> {
 /// Sanitizes and validates the request metadata, then builds the context with [`CallContext::for_call`].
 fn context_of(metadata: &mut MetadataMap) -> Result<(CallContext, Option<Instant>), CallError> {
     strip_reserved(metadata, headers::strip_request);
-    delivery::ensure_call_id(metadata.as_mut(), false)?;
+    delivery::check_call_id(metadata.as_ref())?;
     match CallContext::for_call(metadata.get(deadline::HEADER).map(|timeout| timeout.as_encoded_bytes()))? {
         (_, Some(deadline)) if deadline <= Instant::now() => Err(CallError::DeadlineExceeded),
         started => Ok(started),

@@ -11,10 +11,8 @@ use tonic::Code;
 
 use super::retry::RetryBudget;
 use crate::{
-    call::shard::key_field::KeyReader,
     context::{
         delivery::DeliveryModes,
-        descriptors,
         web::{self, WebMethod},
     },
     executor::InlineTracker,
@@ -42,8 +40,6 @@ pub(crate) struct ServiceInfo {
     inline_threshold: Duration,
     /// Inline tracker for each unary method, initialized once the methods are known.
     inline_tracker: OnceLock<HashMap<String, Arc<InlineTracker>, foldhash::fast::FixedState>>,
-    /// Key reader for each method that declares a key, initialized on first use.
-    key_readers: OnceLock<HashMap<String, KeyReader>>,
 }
 
 impl ServiceInfo {
@@ -58,24 +54,7 @@ impl ServiceInfo {
             observer,
             inline_threshold,
             inline_tracker: OnceLock::new(),
-            key_readers: OnceLock::new(),
         })
-    }
-
-    /// Returns a reader for the key that the method at `path` declares, even if its module is not sharded.
-    pub(crate) fn key_reader(&self, path: &str) -> Option<&KeyReader> {
-        self.key_readers.get_or_init(|| self.declared_keys().unwrap_or_default()).get(path)
-    }
-
-    fn declared_keys(&self) -> Option<HashMap<String, KeyReader>> {
-        let pool = outpost_proto::descriptors::decode(descriptors::of(&self.name)?).ok()?;
-        let mut readers = HashMap::new();
-        for method in pool.get_service_by_name(&self.name)?.methods() {
-            if let Some(reader) = KeyReader::declared(&method) {
-                readers.insert(format!("/{}/{}", self.name, method.name()), reader);
-            }
-        }
-        Some(readers)
     }
 
     /// Returns the inline tracker for a unary method, or `None` if the method is not tracked.

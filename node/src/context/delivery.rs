@@ -6,10 +6,7 @@ use std::collections::HashMap;
 
 use arc_swap::ArcSwapOption;
 use http::{HeaderMap, HeaderValue};
-use outpost_proto::{
-    options::{self, MethodDelivery},
-    v1::Delivery,
-};
+use outpost_proto::options::{self, MethodDelivery};
 
 use super::{
     descriptors,
@@ -59,11 +56,6 @@ impl DeliveryModes {
         self.0.load().iter().flat_map(|methods| methods.keys().cloned()).collect()
     }
 
-    /// Returns `true` if any method uses `DEDUPE`, in which case instances must cache responses.
-    pub(crate) fn needs_dedupe_cache(&self) -> bool {
-        self.0.load().iter().flat_map(|methods| methods.values()).any(|method| method.delivery == Delivery::Dedupe)
-    }
-
     /// Replaces the table with a single method.
     #[cfg(test)]
     pub(crate) fn declare(&self, path: &str, method: MethodDelivery) {
@@ -85,19 +77,14 @@ impl DeliveryModes {
 
 debug_fields!(DeliveryModes {});
 
-/// Validates the request's call ID, or generates one if it is missing and `needed` is `true`.
+/// Validates the request's call ID, if it has one.
 ///
 /// # Errors
-/// Returns an error if the ID is invalid. Replacing it with a generated ID would be unsafe, because a retry by the
-/// caller would then be treated as a new call.
-pub(crate) fn ensure_call_id(headers: &mut HeaderMap, needed: bool) -> Result<(), CallError> {
+/// Returns an error if the ID is invalid. Ignoring it would be unsafe, because a retry would then be treated as a new
+/// call.
+pub(crate) fn check_call_id(headers: &HeaderMap) -> Result<(), CallError> {
     let mut given = headers.get_all(CALL_ID).iter().map(HeaderValue::as_bytes);
     match (given.next(), given.next()) {
-        (None, _) if needed => {
-            let id = format!("{:032x}", rand::random::<u128>());
-            headers.insert(CALL_ID, HeaderValue::try_from(id).expect("hex digits are valid in a header value"));
-            Ok(())
-        }
         (None, _) => Ok(()),
         (Some(id), None) if is_valid(id) => Ok(()),
         (Some(_), _) => Err(CallError::InvalidCallId { max: MAX_CALL_ID_LEN }),
@@ -117,33 +104,27 @@ pub(crate) fn is_valid(id: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    fn identified(ids: &[&str], needed: bool) -> Result<Option<String>, CallError> {
+    fn identified(ids: &[&str]) -> Result<Option<String>, CallError> {
         let mut headers = HeaderMap::new();
         for id in ids {
             headers.append(CALL_ID, HeaderValue::from_str(id).unwrap());
         }
-        ensure_call_id(&mut headers, needed)?;
+        check_call_id(&headers)?;
         Ok(call_id(&headers).map(str::to_owned))
     }
 
     #[test]
-    fn call_id_is_generated_only_if_needed_and_missing() {
-        assert_eq!(identified(&[], false).unwrap(), None);
-        let one = identified(&[], true).unwrap().unwrap();
-        let two = identified(&[], true).unwrap().unwrap();
-        assert!(one != two && one.len() == 32, "{one} {two}");
-        assert_eq!(identified(&["mine"], true).unwrap().as_deref(), Some("mine"));
-        assert_eq!(identified(&["mine"], false).unwrap().as_deref(), Some("mine"));
+    fn call_id_is_optional() {
+        assert_eq!(identified(&[]).unwrap(), None);
+        assert_eq!(identified(&["mine"]).unwrap().as_deref(), Some("mine"));
     }
 
     #[test]
-    fn invalid_call_id_is_rejected_and_not_replaced() {
+    fn invalid_call_id_is_rejected() {
         let long = "x".repeat(MAX_CALL_ID_LEN + 1);
         for bad in [&["one", "two"][..], &[""], &["two words"], &[long.as_str()], &["tab\t"]] {
-            for needed in [true, false] {
-                assert!(matches!(identified(bad, needed), Err(CallError::InvalidCallId { .. })), "{bad:?}");
-            }
+            assert!(matches!(identified(bad), Err(CallError::InvalidCallId { .. })), "{bad:?}");
         }
-        assert!(identified(&[&long[1..]], true).is_ok());
+        assert!(identified(&[&long[1..]]).is_ok());
     }
 }

@@ -131,25 +131,8 @@ pub(crate) enum CallError {
          built with"
     )]
     UnknownMethod { module: ModuleName, path: String },
-    #[error(
-        "module `{module}` has reached the limit of {max} concurrent `DEDUPE` calls (`cluster.dedupe_entries`); retry \
-         later"
-    )]
-    DedupeFull { module: ModuleName, max: usize },
-    #[error(
-        "module `{module}` already executed this call, but the response was too large to cache \
-         (`cluster.dedupe_bytes`)"
-    )]
-    ResponseNotCached { module: ModuleName },
     #[error("received a malformed call from another node: {0}")]
     MalformedCall(String),
-    #[error(
-        "module `{module}` was restored to a state that may predate this call; the call may or may not have taken \
-         effect"
-    )]
-    Interrupted { module: ModuleName },
-    #[error("call cancelled because it was still running {} after its last caller disconnected", humantime::format_duration(*.0))]
-    Abandoned(Duration),
     #[error("request key `{field}` {problem}")]
     InvalidKey { field: String, problem: &'static str },
     #[error("failed to decompress request: {0}")]
@@ -160,11 +143,6 @@ pub(crate) enum CallError {
     InvalidRequest(String),
     #[error("invalid response from module: {0}")]
     InvalidResponse(String),
-    #[error(
-        "module `{module}` may have already executed this call and no longer has its response; the call will not be \
-         executed again"
-    )]
-    ResponseEvicted { module: ModuleName },
     #[error("{0}")]
     EntityBusy(String),
     #[error("{0}")]
@@ -283,19 +261,13 @@ impl CallError {
             Self::CancelledByMove { .. } | Self::Moved { .. } => (Code::Unavailable, MAYBE, "moved"),
             Self::LeaseLost { .. } => (Code::Unavailable, MAYBE, "lease-lost"),
             Self::Fenced { .. } => (Code::Unavailable, MAYBE, "fenced"),
-            Self::Interrupted { .. } => (Code::Unavailable, MAYBE, "interrupted"),
             Self::QueueFull { .. } | Self::QueueBytesExceeded { .. } => (Code::ResourceExhausted, NO, "queue-full"),
             Self::OverBudget { .. } => (Code::ResourceExhausted, NO, "over-budget"),
             Self::Overloaded { .. } => (Code::ResourceExhausted, NO, "overloaded"),
-            Self::DedupeFull { .. } => (Code::ResourceExhausted, NO, "dedupe-full"),
             Self::HeadersTooLarge { .. } => (Code::ResourceExhausted, NO, "headers-too-large"),
             Self::CallDepthExceeded(_) => (Code::ResourceExhausted, NO, "call-depth-exceeded"),
             Self::StartupDeadlock(_) => (Code::FailedPrecondition, NO, "startup-deadlock"),
-            Self::ResponseNotCached { .. } | Self::EntityResponseNotCached { .. } => {
-                (Code::FailedPrecondition, MAYBE, "response-not-cached")
-            }
-            // The retrying node replaces this with the error from the earlier attempt before responding to its caller.
-            Self::ResponseEvicted { .. } => (Code::FailedPrecondition, NO, "response-evicted"),
+            Self::EntityResponseNotCached { .. } => (Code::FailedPrecondition, MAYBE, "response-not-cached"),
             Self::EntityBusy(_) => (Code::Aborted, NO, "entity-busy"),
             Self::EntityLimit(_) => (Code::ResourceExhausted, NO, "entity-limit"),
             Self::EntityDeadlock(_) => (Code::FailedPrecondition, NO, "entity-deadlock"),
@@ -323,7 +295,6 @@ impl CallError {
             Self::TooManySockets { .. } => (Code::Unavailable, MAYBE, "too-many-sockets"),
             Self::RequestTimeout(_) => (Code::DeadlineExceeded, NO, "request-timeout"),
             Self::UnknownMethod { .. } => (Code::Unimplemented, NO, "unknown-method"),
-            Self::Abandoned(_) => (Code::Cancelled, MAYBE, "abandoned"),
         }
     }
 
@@ -418,11 +389,7 @@ mod tests {
             CallError::IdempotencyKeyReused,
             CallError::HeadersTooLarge { size: 2, max: 1 },
             CallError::RequestTooLarge { max: 1 },
-            CallError::DedupeFull { module: module(), max: 1 },
-            CallError::ResponseNotCached { module: module() },
-            CallError::Interrupted { module: module() },
             CallError::MalformedCall("it has no path".to_owned()),
-            CallError::Abandoned(Duration::from_secs(30)),
             CallError::EntityBusy(String::new()),
             CallError::EntityLimit(String::new()),
             CallError::EntityDeadlock(String::new()),

@@ -10,37 +10,10 @@ use tonic::Status;
 /// The header in which a gRPC server asks for a retry delay, as defined in gRFC A6.
 const RETRY_PUSHBACK: &str = "grpc-retry-pushback-ms";
 
-/// Marker attached to a status by [`retryable`].
-#[derive(Debug, thiserror::Error)]
-#[error("the call had no effect and can be retried")]
-struct Retryable;
-
 /// Marker attached to a status by [`commit_anyway`].
 #[derive(Debug, thiserror::Error)]
 #[error("the method's changes were committed despite the error")]
 struct CommitAnyway;
-
-/// Marks an error from a `DEDUPE` method as safe to retry.
-///
-/// By default, an error is cached as the response for its call ID, because the method may have done part of its work
-/// before failing. Use this function when the method had no effect, so that the next call with the same ID runs the
-/// method again. The status that the caller receives is unchanged.
-///
-/// This function has no effect on an error marked with [`commit_anyway`].
-///
-/// ```
-/// fn connection() -> Result<(), tonic::Status> {
-///     Err(outpost::retryable(tonic::Status::unavailable("database connection pool exhausted")))
-/// }
-/// assert_eq!(connection().unwrap_err().code(), tonic::Code::Unavailable);
-/// ```
-#[must_use]
-pub fn retryable(mut status: Status) -> Status {
-    if !is_committed(&status) {
-        status.set_source(Arc::new(Retryable));
-    }
-    status
-}
 
 /// Marks an error so that the method's changes are committed instead of rolled back.
 ///
@@ -104,22 +77,6 @@ pub(crate) fn requested_delay(status: &Status) -> Option<Duration> {
     status.metadata().get(RETRY_PUSHBACK)?.to_str().ok()?.parse().ok().map(Duration::from_millis)
 }
 
-pub(crate) fn is_retryable(status: &Status) -> bool {
-    status.source().is_some_and(<dyn std::error::Error>::is::<Retryable>)
-}
-
 pub(crate) fn is_committed(status: &Status) -> bool {
     status.source().is_some_and(<dyn std::error::Error>::is::<CommitAnyway>)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn commit_wins_over_retry_in_either_order() {
-        for status in [retryable(commit_anyway(Status::aborted(""))), commit_anyway(retryable(Status::aborted("")))] {
-            assert!(is_committed(&status) && !is_retryable(&status));
-        }
-    }
 }

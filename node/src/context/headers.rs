@@ -17,7 +17,6 @@ const MOVED: HeaderName = HeaderName::from_static(keys::MOVED);
 const OUTCOME: HeaderName = HeaderName::from_static(keys::OUTCOME);
 const REASON: HeaderName = HeaderName::from_static(keys::REASON);
 const PROPAGATED: HeaderName = HeaderName::from_static(keys::PROPAGATED);
-const REPEAT: HeaderName = HeaderName::from_static(keys::REPEAT);
 pub(crate) const CALL_ID: HeaderName = HeaderName::from_static(keys::CALL_ID);
 /// Request header that identifies the outbox entry being delivered.
 ///
@@ -35,34 +34,17 @@ pub(crate) fn size(headers: &HeaderMap) -> usize {
     headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 32).sum()
 }
 
-/// Removes internal headers from a request, except for the call ID and its retry marker.
-///
-/// Callers are allowed to choose their own call ID. The retry marker is safe to keep because forging it can only
-/// prevent the caller's own call from running.
+/// Removes internal headers from a request, except for the call ID, which callers are allowed to choose.
 pub(crate) fn strip_request(headers: &mut HeaderMap) {
     if !headers.keys().any(is_internal) {
         return;
     }
     // Preserve duplicate IDs so that validation can reject them later.
     let ids: Vec<HeaderValue> = headers.get_all(CALL_ID).iter().cloned().collect();
-    let repeat = if ids.is_empty() { None } else { headers.remove(REPEAT) };
     strip(headers);
     for id in ids {
         headers.append(CALL_ID, id);
     }
-    if let Some(repeat) = repeat {
-        headers.insert(REPEAT, repeat);
-    }
-}
-
-/// Marks a request as a retry whose earlier attempts may have executed at `epoch` or later.
-pub(crate) fn write_retry_marker(headers: &mut HeaderMap, epoch: Epoch) {
-    headers.insert(REPEAT, epoch.0.into());
-}
-
-/// Removes the retry marker added by [`write_retry_marker`] and returns its epoch.
-pub(crate) fn take_retry_marker(headers: &mut HeaderMap) -> Option<Epoch> {
-    epoch_in(&headers.remove(REPEAT)?)
 }
 
 /// Removes all internal headers.
@@ -136,12 +118,12 @@ pub(crate) fn may_have_run(headers: &HeaderMap) -> bool {
 }
 
 /// Returns `true` if the store did not confirm the commit of the call's changes.
-pub(crate) fn is_commit_unconfirmed(headers: &HeaderMap) -> bool {
+fn is_commit_unconfirmed(headers: &HeaderMap) -> bool {
     headers.get(REASON).is_some_and(|reason| reason == COMMIT_UNCONFIRMED)
 }
 
 /// Returns `true` if the framework rolled back an entity's change because of its key or its indexed values.
-pub(crate) fn is_change_rejected(headers: &HeaderMap) -> bool {
+fn is_change_rejected(headers: &HeaderMap) -> bool {
     let Some(reason) = headers.get(REASON) else { return false };
     reason == UNIQUE_VIOLATION || reason == INVALID_INDEX_VALUE || reason == ENTITY_DELETED
 }

@@ -5,7 +5,7 @@ use outpost_proto::keys::metadata as keys;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use twox_hash::XxHash3_64;
 
-use super::{delivery, error::CallError};
+use super::error::CallError;
 
 pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static(keys::IDEMPOTENCY_KEY);
 
@@ -56,12 +56,6 @@ fn unescape(text: &str) -> Option<String> {
         }
     }
     Some(key)
-}
-
-/// Returns `true` if the request is an attempt to deliver an event or one-way call with the idempotency key `key`.
-pub(crate) fn is_delivery_attempt(headers: &HeaderMap, key: &str) -> bool {
-    let attempt = delivery::call_id(headers).and_then(|id| id.split_once(ATTEMPT_SEPARATOR));
-    key.starts_with(keys::PREFIX) && attempt.is_some_and(|(delivery, _)| delivery == key)
 }
 
 /// Returns a hash of an encoded message that does not depend on the order of its fields.

@@ -201,8 +201,7 @@ impl DeliveryEngine {
         }
         delivery.start(&attempts::running(earlier)).await?;
 
-        // Every attempt needs a fresh call ID, or a `DEDUPE` receiver would keep replaying its first error. The random
-        // suffix also prevents clients from forging the ID. It is truncated to 60 bits to keep the ID within the
+        // The random suffix prevents clients from forging the ID. It is truncated to 60 bits to keep the ID within the
         // 64-character limit.
         let call_id = format!("{}{ATTEMPT_SEPARATOR}{:x}", details.idempotency_key, rand::random::<u64>() >> 4);
         let (limit, setting) = self.time_limit(details);

@@ -193,9 +193,6 @@ impl PrefixDeleter {
     /// Events and calls for the old entities are no longer dropped after this, so make sure that none are left. A
     /// module that isn't running and still has to delete its entities keeps the prefix blocked until it is released again.
     ///
-    /// Don't reuse the call IDs or idempotency keys of the old entities either. A shard also keeps the recent responses
-    /// of `DEDUPE` methods in memory, and returns them to a retry even after the entity has been deleted.
-    ///
     /// # Errors
     ///
     /// Returns `FAILED_PRECONDITION` if the deletion has not finished, or any of the errors listed for

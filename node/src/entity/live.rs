@@ -211,8 +211,8 @@ impl EntityRuntime {
         let mut locked = cell.entity.try_write().ok()?;
         cell.wait_for_commits(&mut locked).await;
         self.load(&cell, &mut locked).await.ok()?;
-        // `load` doesn't record a success if the entity was already in memory, which happens when only a dedupe lookup
-        // failed.
+        // `load` doesn't record a success if the entity was already in memory, which happens when only the lookup of
+        // an idempotency key failed.
         health.succeeded(&key, StoreOperation::Load);
         if health.is_failing(&key) {
             self.context.tasks.gate().may_respond().ok()?;

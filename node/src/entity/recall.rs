@@ -28,8 +28,6 @@ struct Fingerprint {
 /// A call that has an idempotency key or a call ID.
 pub(super) struct IdentifiedCall {
     pub(super) digest: CallDigest,
-    /// Whether the ID came from the `Idempotency-Key` header.
-    pub(super) has_idempotency_key: bool,
     fingerprint: Fingerprint,
 }
 
@@ -53,7 +51,7 @@ impl IdentifiedCall {
             schema: XxHash3_64::oneshot(descriptors::of(service).unwrap_or_default()),
             request: idempotency::fingerprint(request),
         };
-        Ok(Some(Self { digest: digest(method, id, &client), has_idempotency_key: key.is_some(), fingerprint }))
+        Ok(Some(Self { digest: digest(method, id, &client), fingerprint }))
     }
 
     /// Returns `true` if `stored` is known to be the response to a different request.
@@ -86,7 +84,7 @@ mod tests {
 
     fn call(schema: u64, request: u64) -> IdentifiedCall {
         let fingerprint = Fingerprint { schema, request };
-        IdentifiedCall { digest: CallDigest::default(), has_idempotency_key: true, fingerprint }
+        IdentifiedCall { digest: CallDigest::default(), fingerprint }
     }
 
     #[test]

@@ -305,10 +305,6 @@ impl EntityAdmin for EntityTable {
         self.cells().all.len() as u64
     }
 
-    fn caches_responses(&self) -> bool {
-        self.has_methods()
-    }
-
     fn imports(&self) -> &CommandQueue<Import> {
         &self.imports
     }

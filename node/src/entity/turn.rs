@@ -49,7 +49,6 @@ use crate::{
         caller::BaggageId,
         chain::{AfterCommit, CommitOutcome, EntityFrame},
         error::CallError,
-        error_marks::retryable,
         headers::{CALL_ID, OUTBOX_ENTRY, OUTBOX_REPLIED, OUTBOX_TAKEN},
         idempotency::IDEMPOTENCY_KEY,
         message::AnyMessage,
@@ -421,10 +420,6 @@ impl EntityTurn<'_> {
         if !commits(&result) {
             // An error can reveal the state just as well as a response can.
             transaction.roll_back().await.map_err(CallError::into_sourced_status)?;
-            // Nothing was committed, so the dedupe cache must not replay the error to a retry with the same key.
-            if matches!(origin.as_deref(), Some(IdempotentCall::Identified(call)) if call.has_idempotency_key) {
-                return result.map(|_| MetadataMap::new()).map_err(retryable);
-            }
             return result.map(|_| MetadataMap::new());
         }
         // From here on, even a delivery must not be cancelled, because the commit is about to start.

@@ -12,7 +12,6 @@ use super::{
     bulkhead::limiter::{Limiter, Permit},
     execution::Execution,
     fair_queue::QueueClaim,
-    gate::GateGuard,
     local::Local,
     shard::Shard,
 };
@@ -122,7 +121,7 @@ impl Local {
         }
         let AdmissionRequest { shard, path, context, .. } = *call;
         let is_delivery = call.claim.requester == Requester::DELIVERY;
-        Ok(Some(Execution { local: self, shard, path, context, pass, check: GateGuard::may_respond, is_delivery }))
+        Ok(Some(Execution { local: self, shard, path, context, pass, is_delivery }))
     }
 }
 

@@ -14,8 +14,6 @@ use crate::{BoxError, machine::ClusterClock};
 pub(crate) trait EntityAdmin: fmt::Debug + Send + Sync {
     /// Returns the number of entities in memory.
     fn entities(&self) -> u64;
-    /// Returns `true` if the entities persist their `DEDUPE` responses when a store is configured.
-    fn caches_responses(&self) -> bool;
     fn imports(&self) -> &CommandQueue<Import>;
 }
 

@@ -26,8 +26,6 @@ pub(crate) struct Execution<'a> {
     pub(super) context: CallContext,
     /// Guard that marks the call as in flight. The caller holds it until the response has been sent.
     pub(crate) pass: GateGuard,
-    /// Function that checks whether the module's response may be returned to the caller.
-    pub(super) check: fn(&GateGuard) -> Result<(), DiscardReason>,
     /// Whether the caller is the delivery engine, which is the only caller that receives panic messages.
     pub(super) is_delivery: bool,
 }
@@ -68,7 +66,7 @@ impl Execution<'_> {
     /// Dropping the future cancels the call.
     #[inline]
     pub(crate) fn run<'r, W: Invocation<'r>>(&'r mut self, work: W) -> ModuleCall<'r, W::Outcome> {
-        let Self { local, shard, path, context, check, is_delivery, .. } = *self;
+        let Self { local, shard, path, context, is_delivery, .. } = *self;
         let pass = &mut self.pass;
         let executor = local.bulkhead.as_ref().and_then(|bulkhead| bulkhead.executor.as_ref());
         let code = panics::catch(shard, path, || match executor {
@@ -77,7 +75,7 @@ impl Execution<'_> {
                 ModuleFuture::HandedOff(work.hand_off(ThreadHandoff::new(executor, shard, path, context, pass)))
             }
         });
-        ModuleCall { code: code.ok(), shard, path, context, pass, check, is_delivery }
+        ModuleCall { code: code.ok(), shard, path, context, pass, is_delivery }
     }
 }
 
@@ -91,7 +89,6 @@ pub(crate) struct ModuleCall<'a, T> {
     path: &'a str,
     context: CallContext,
     pass: &'a mut GateGuard,
-    check: fn(&GateGuard) -> Result<(), DiscardReason>,
     is_delivery: bool,
 }
 
@@ -143,7 +140,7 @@ impl<T> Future for ModuleCall<'_, T> {
                 // Check again, because the call may have been cancelled or the lease may have expired while the method
                 // was running.
                 if ended.is_ok() {
-                    (this.check)(this.pass).map_err(|reason| this.error(reason))?;
+                    this.pass.may_respond().map_err(|reason| this.error(reason))?;
                 }
                 Poll::Ready(ended)
             }

@@ -442,14 +442,6 @@ impl GateGuard {
         self.gate.may_respond()
     }
 
-    /// Checks that the call has not been cancelled. If the check passes, the call's effects are part of the module's
-    /// state.
-    ///
-    /// Unlike [`Gate::may_respond`], this does not check the lease, so it is not sufficient for returning a response.
-    pub(crate) fn check_not_cancelled(&self) -> Result<(), DiscardReason> {
-        if self.gate.is_cancelled(false) { Err(DiscardReason::Cancel) } else { Ok(()) }
-    }
-
     /// Returns `true` if the call has been cancelled.
     #[inline]
     pub(crate) fn is_cancelled(&self) -> bool {

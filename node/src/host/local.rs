@@ -10,7 +10,6 @@ use tower::ServiceExt as _;
 
 use super::{
     bulkhead::{Bulkhead, executor::Executor, limiter::Limiter},
-    dedupe::Dedupe,
     encoded::{EncodedService, ServerSettings},
     gate::Gate,
 };
@@ -29,8 +28,6 @@ pub(crate) struct Local {
     pub(super) wire: Arc<dyn GrpcService>,
     /// Gate of the instance that this service belongs to.
     pub(crate) gate: Arc<Gate>,
-    /// The instance's dedupe table, used by `DEDUPE` methods. `None` for the node's built-in services.
-    pub(super) dedupe: Option<Arc<Dedupe>>,
     pub(super) bulkhead: Option<Arc<Bulkhead>>,
 }
 
@@ -38,7 +35,7 @@ debug_fields!(Local { direct });
 
 impl Local {
     pub(crate) fn new(direct: Option<Direct>, wire: Box<dyn GrpcService>) -> Self {
-        Self { direct, wire: wire.into(), gate: Arc::default(), dedupe: None, bulkhead: None }
+        Self { direct, wire: wire.into(), gate: Arc::default(), bulkhead: None }
     }
 
     pub(crate) fn without_direct(self) -> Self {
@@ -56,16 +53,6 @@ impl Local {
     /// Sets the gate, which is shared by all services of an instance.
     pub(crate) fn with_gate(self, gate: Arc<Gate>) -> Self {
         Self { gate, ..self }
-    }
-
-    /// Sets the dedupe table, which is shared by all services of an instance.
-    pub(crate) fn with_dedupe(self, dedupe: Arc<Dedupe>) -> Self {
-        Self { dedupe: Some(dedupe), ..self }
-    }
-
-    /// Returns a clone without the dedupe table, for use in tasks that the table itself owns.
-    pub(crate) fn without_dedupe(&self) -> Self {
-        Self { dedupe: None, ..self.clone() }
     }
 
     /// Returns `true` if the module has a concurrency limit or dedicated threads.

@@ -35,8 +35,6 @@ pub enum SafetyRule {
     NoSecondAttempt,
     /// State is only sealed after all in-flight calls have completed.
     SealWaitsForCalls,
-    /// The dedupe cache is transferred along with the state.
-    DedupeCacheMoves,
     /// The store rejects writes from a previous owner.
     FenceIsChecked,
     /// The target of a move only starts serving after the source has released the module.
@@ -51,8 +49,6 @@ pub enum SafetyRule {
     SplitSealsFirst,
     /// An entity is not evicted while a call is using it, which ensures that each key has a single lock.
     EntityStaysWhileUsed,
-    /// A `DEDUPE` call that a node retries after a failover is not executed again.
-    NoRetryAfterFailover,
     /// A method that can modify its entity runs to completion even if the caller disconnects.
     WriterRunsToCompletion,
     /// The store rejects writes from a different cluster.

@@ -49,12 +49,7 @@ use crate::{
     },
     consensus::Log,
     context::{call_path::SealingModules, panics::panic_text},
-    host::{
-        dedupe::{Dedupe, cache::DedupeLimits},
-        deliveries::DeliverySources,
-        gate::Gate,
-        shard::Shard,
-    },
+    host::{deliveries::DeliverySources, gate::Gate, shard::Shard},
     link::{Links, external::ExternalModules},
     machine::{
         LeaseExpiry, clock,
@@ -124,7 +119,6 @@ pub(crate) type ConfigValue = Arc<Mutex<Box<dyn Any + Send>>>;
 #[derive(Debug)]
 pub(crate) struct DriverDeps {
     pub(crate) me: Incarnation,
-    pub(crate) store: Option<Arc<NodeStore>>,
     pub(crate) trust: NodeTls,
     pub(crate) log: Log,
     pub(crate) membership: Membership,
@@ -152,8 +146,6 @@ pub(crate) struct DriverDeps {
     /// Maximum size of a module's state, in bytes.
     pub(crate) max_state: u64,
     pub(crate) prefer: LocalityPreference,
-    /// Size limits for each instance's dedupe cache.
-    pub(crate) dedupe: DedupeLimits,
 }
 
 /// Manages the lifecycle of every module instance on this node.
@@ -208,8 +200,6 @@ pub(crate) struct ModuleDriver {
     hosting: watch::Sender<BTreeMap<ModuleName, InstanceReport>>,
     /// Log index of the last placement state that was passed to the migration state machine.
     seen_index: u64,
-    /// Number of store losses that the dedupe caches have been invalidated for.
-    store_losses: u64,
     started_at: Instant,
 }
 
@@ -306,7 +296,6 @@ impl ModuleDriver {
             retiring: JoinSet::new(),
             hosting: watch::Sender::default(),
             seen_index: 0,
-            store_losses: 0,
             started_at: Instant::now(),
         }
     }
@@ -457,7 +446,6 @@ impl ModuleDriver {
         if self.deps.wake.notified().now_or_never().is_some() {
             self.routes.invalidate_all();
         }
-        self.invalidate_lost_responses();
         self.restart_failed();
         self.send_batch();
         self.set_slots();
@@ -612,28 +600,12 @@ impl ModuleDriver {
         running: FactoryRun,
         built: Vec<BuiltService>,
     ) -> MoveEvent {
-        for slot in self.slots(&module) {
-            if slot.service.deliveries.needs_dedupe_cache() && !self.travels(&module) {
-                tracing::warn!(
-                    %module,
-                    service = slot.service(),
-                    "`DEDUPE` methods of this module will not be retried because its cached responses cannot move to \
-                     another node; register the module with `.state(StateClass::Ephemeral)`"
-                );
-            }
-        }
-        let dedupe_cache = Dedupe::new(module.clone(), self.deps.dedupe, self.deps.limits.max_message_bytes);
         if let Some(runtime) = self.modules.get(&module) {
             runtime.supervisor.info.host.instances.watch(&running.gate);
-            if runtime.store.is_some()
-                && running.entity_admin().is_some_and(|entity_admin| entity_admin.caches_responses())
-            {
-                dedupe_cache.defer_unconfirmed_to_store();
-            }
         }
         tracing::debug!(%module, "module started");
         let hooks = running.ownership.has_hooks();
-        self.instances.insert(id, Instance::new(module.clone(), running, built, dedupe_cache));
+        self.instances.insert(id, Instance::new(module.clone(), running, built));
         MoveEvent::Started { module, id, hooks }
     }
 

@@ -7,7 +7,6 @@
 //!   │◀────────────────────────────── copied ──│
 //!   │   (the target commits Handover; the source closes its gate and drains in-flight calls)
 //!   │◀─── changes or full state: chunks, end ─│
-//!   │◀─── replies: chunks, end ───────────────│ the dedupe cache, for calls that may be retried
 //!   │◀─── complete: digest, bytes ────────────│
 //!   │ installed: digest ─────────────────────▶│
 //!   │◀───────────────────────────── released ─│ the release, after which the target serves
@@ -57,7 +56,6 @@ use twox_hash::xxhash3_128;
 use super::error::{is_move_over, move_over, no_state};
 use crate::{
     BoxError,
-    host::dedupe::Dedupe,
     security::{self, NodeTls, Peer},
     state::snapshot::{DynSnapshot, ErasedState, SnapshotReader, SnapshotWriter},
 };
@@ -67,8 +65,6 @@ use crate::{
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of chunks buffered on the source.
 const QUEUE: usize = 8;
-/// Chunk size for sending the dedupe cache, in bytes.
-const CHUNK: usize = 256 << 10;
 /// HTTP/2 flow control window, in bytes.
 const WINDOW: u32 = 8 << 20;
 /// Maximum HTTP/2 frame size, in bytes. Larger frames reduce the overhead on both nodes.
@@ -93,8 +89,8 @@ pub(crate) struct MoveOffer {
     pub(crate) id: InstanceId,
     pub(crate) move_id: u64,
     pub(crate) to: Incarnation,
-    /// The module's state and dedupe cache, or `None` if the move does not transfer state.
-    pub(crate) state: Option<(Option<ErasedState>, Arc<Dedupe>)>,
+    /// The module's state, or `None` if the move does not transfer state.
+    pub(crate) state: Option<ErasedState>,
     /// ID of the move for which the instance has been sealed and drained.
     pub(crate) sealed_move: watch::Receiver<u64>,
     /// Cancelled when the move completes or is aborted.
@@ -117,7 +113,7 @@ impl MoveOffer {
 
     /// Returns the module's snapshot hooks, or `None` if there is no state to transfer.
     pub(crate) fn hooks(&self) -> Option<&Arc<dyn DynSnapshot>> {
-        self.state.as_ref().and_then(|(held, _)| held.as_ref()).map(|held| &held.hooks)
+        self.state.as_ref().map(|held| &held.hooks)
     }
 }
 
@@ -376,14 +372,6 @@ impl MoveOffer {
             let section = if tracks { Section::Changes } else { Section::State };
             out.section(section, hooks, self.limit).await?;
         }
-        if let Some((_, replies)) = &self.state {
-            out.step(Step::Begin(Section::Replies.into())).await?;
-            let mut replies = replies.encode();
-            while !replies.is_empty() {
-                out.chunk(replies.split_to(replies.len().min(CHUNK))).await?;
-            }
-            out.step(Step::End(SectionEnd {})).await?;
-        }
         let digest = out.checksum.to_hex();
         // Record the digest before sending it. From then on, the target is able to request the release, so a failure
         // must no longer be reported as `NotReceived`.
@@ -509,7 +497,6 @@ pub(crate) struct StateReceiver {
     pub(crate) address: SocketAddr,
     pub(crate) trust: NodeTls,
     pub(crate) state: Option<ErasedState>,
-    pub(crate) replies: Arc<Dedupe>,
     /// Number of bytes received so far.
     pub(crate) progress: Arc<AtomicU64>,
     pub(crate) limit: u64,
@@ -643,10 +630,6 @@ impl StateReceiver {
                 let hooks = self.hooks()?;
                 reading.spawn(async move { hooks.apply(&mut reader).await }.boxed())
             }
-            Section::Replies => {
-                let replies = Arc::clone(&self.replies);
-                reading.spawn(async move { Ok(replies.decode(&reader.rest().await?)?) }.boxed())
-            }
             Section::Unspecified | Section::Sample => {
                 return Err(ReceiveError::refused("protocol error: unknown section type in state transfer"));
             }
@@ -707,7 +690,6 @@ mod tests {
     use tonic::transport::Server;
 
     use super::*;
-    use crate::host::dedupe::cache::DedupeLimits;
 
     #[tokio::test]
     async fn aborted_move_is_not_reported_as_target_failure() {
@@ -715,7 +697,6 @@ mod tests {
         let me = Incarnation { node: NodeId::parse("b").unwrap(), generation: 1 };
         let (installed, _installed) = mpsc::channel(1);
         let (_empty, sealed_move) = watch::channel(0);
-        let replies = Dedupe::new(module.clone(), DedupeLimits { entries: 1, bytes: 1 << 20 }, 1 << 20);
         let offer = Arc::new(MoveOffer {
             module: module.clone(),
             id: 1,
@@ -751,7 +732,6 @@ mod tests {
             address,
             trust: NodeTls::default(),
             state: None,
-            replies,
             progress: Arc::default(),
             limit: 1 << 20,
         };

@@ -21,8 +21,7 @@ pub enum StateClass {
     None,
     /// The state moves with the module, but is lost if its node crashes.
     ///
-    /// This is the default if the factory takes [`State`](crate::State). If it doesn't,
-    /// only the cached responses of the module's `DEDUPE` methods are transferred.
+    /// This is the default if the factory takes [`State`](crate::State).
     Ephemeral,
     /// The state is persisted in a database. Acknowledged changes survive a crash, and writes from a stale owner or
     /// another cluster are rejected.

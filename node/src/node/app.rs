@@ -169,8 +169,8 @@ impl App {
     /// Interceptors run on the node that serves the call, and the first one added is the outermost. Tower layers
     /// operate on encoded messages, so apply those in an individual module's factory instead.
     ///
-    /// Interceptors run after the call has been admitted by the module's gate and budget, and before a `DEDUPE` method
-    /// looks up its cached response. For an `EACH` method, they run once per shard.
+    /// Interceptors run after the call has been admitted by the module's gate and budget. For an `EACH` method, they run
+    /// once per shard.
     #[must_use]
     pub fn interceptor(mut self, interceptor: impl Interceptor) -> Self {
         self.interceptors.push(Arc::new(interceptor));

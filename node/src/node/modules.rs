@@ -348,7 +348,6 @@ fn node_info(
         let class = module.class();
         let lag = settings.supervision.load_shedding.then(|| Arc::clone(lag));
         let terms = ModuleCallOptions {
-            dedupe_cache_moves: class.travels(),
             public: module.exposed(),
             callers: callers.clone(),
             queue_limits,

@@ -40,7 +40,7 @@ use crate::{
     config::{Configuration, ModuleValues, Settings},
     consensus::LogLoss,
     executor::Standby,
-    host::{dedupe::cache::DedupeLimits, local::TonicService},
+    host::local::TonicService,
     machine::{ClusterClock, Runtimes, TcpListener},
     migration::{DriverCommand, DriverDeps, LocalityPreference, ModuleDriver, ModuleRuntime, StateCheck},
     module::{Limits, Program, Resources, StartError, build_resources},
@@ -360,7 +360,6 @@ impl<'a> Startup<'a> {
         let max_state = settings.cluster.max_state_size.bytes();
         DriverDeps {
             me: cluster.me.clone(),
-            store: self.storage.store.clone(),
             trust: self.credentials.for_nodes.clone(),
             log: cluster.log.clone(),
             membership: cluster.membership.clone(),
@@ -382,10 +381,6 @@ impl<'a> Startup<'a> {
             handover_timeout: settings.cluster.handover_timeout.get(),
             max_state,
             prefer: preference(settings),
-            dedupe: DedupeLimits {
-                entries: settings.cluster.dedupe_entries,
-                bytes: settings.cluster.dedupe_bytes.as_usize(),
-            },
         }
     }
 

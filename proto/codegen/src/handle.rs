@@ -635,17 +635,16 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
     } else {
         quote! { #response }
     };
-    let local = if method.options.dedupe { quote!(()) } else { quote!(dyn Local) };
     // For a streaming request the key is not known yet, so the node reads it from the first message instead.
     let (begin, route) = if method.options.key.is_empty() || method.client_streams {
-        (quote! { let call = self.route.begin::<#local, _>(#path, &mut request)?; }, quote! { self.route })
+        (quote! { let call = self.route.begin::<dyn Local, _>(#path, &mut request)?; }, quote! { self.route })
     } else {
         let (field, key) = key_accessor(&method.options.key, &quote!(request.get_ref()));
         let shard = quote! { self.route.shard(#field, #key)? };
         let begin = quote! {
             let shard = #shard;
             let path = #path;
-            let call = self.route.begin_at::<#local, _>(shard, path, &mut request)?;
+            let call = self.route.begin_at::<dyn Local, _>(shard, path, &mut request)?;
         };
         (begin, quote! { self.route.to(#shard) })
     };
@@ -654,11 +653,6 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
         #begin
     };
     let body = match (stream_fn, &method.options.resume) {
-        // Deduplicated calls never take the direct path, because only the gRPC path checks the dedupe cache.
-        (None, _) if method.options.dedupe => quote! {
-            #begin
-            call.unary(request, #codec).await
-        },
         // This is generated inline rather than calling a helper on the route, because every additional function would
         // copy the request or response again.
         (None, _) => {

@@ -563,14 +563,6 @@ mod tests {
     }
 
     #[test]
-    fn dedupe_is_rejected_on_streaming_methods() {
-        for kind in ["stream Ask) returns (Event", "Ask) returns (stream Event", "stream Ask) returns (stream Event"] {
-            let text = method_error(&format!("rpc Add({kind}) {{\n  option (outpost.v1.delivery) = DEDUPE;\n}}"));
-            assert!(text.starts_with("DIR/shop/cart.proto:9:3: method `Add` cannot use DEDUPE"), "{text}");
-        }
-    }
-
-    #[test]
     fn only_server_streaming_methods_can_be_resumed() {
         for kind in ["Ask) returns (Event", "stream Ask) returns (Event", "stream Ask) returns (stream Event"] {
             let option = "option (outpost.v1.resume) = { response_field: \"sequence\" request_field: \"after\" };";
@@ -610,7 +602,7 @@ mod tests {
     #[test]
     fn every_invalid_option_is_reported() {
         let text = method_error(
-            "rpc A(Ask) returns (stream Event) {\n  option (outpost.v1.delivery) = DEDUPE;\n}\n\
+            "rpc A(Ask) returns (stream Event) {\n  option (outpost.v1.subscribe) = true;\n}\n\
              rpc B(Ask) returns (Event) {\n  option (outpost.v1.resume) = {};\n}",
         );
         let locations: Vec<_> = text.lines().map(|line| line.split(": ").next().unwrap()).collect();

@@ -18,7 +18,6 @@ pub(crate) const FILE: &str = "outpost/v1/options.proto";
 /// Contents of the options file. The file lives in `outpost-proto` and is included in this package through a symlink.
 const SOURCE: &str = include_str!("../options.proto");
 
-const DELIVERY: &str = "outpost.v1.delivery";
 const REPLY_TO: &str = "outpost.v1.reply_to";
 const RESUME: &str = "outpost.v1.resume";
 const RETIRED: &str = "outpost.v1.retired";
@@ -41,8 +40,6 @@ pub(crate) type Options = HashMap<String, MethodOptions>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct MethodOptions {
-    /// Whether every call must go through the dedupe cache.
-    pub(crate) dedupe: bool,
     pub(crate) resume: Option<Resume>,
     /// Field path to the key within the request, or empty if the method has no key.
     pub(crate) key: Vec<FieldRef>,
@@ -99,10 +96,6 @@ pub(crate) fn read(pool: &DescriptorPool) -> Result<Options, Vec<OptionError>> {
                 continue;
             }
         };
-        let delivery = delivery(pool, &method).unwrap_or_else(|problem| {
-            errors.push(option_error(pool, &method, DELIVERY, problem));
-            String::new()
-        });
         if let Err(problem) = check_subscriber(&method) {
             errors.push(option_error(pool, &method, SUBSCRIBE, problem));
         }
@@ -116,7 +109,6 @@ pub(crate) fn read(pool: &DescriptorPool) -> Result<Options, Vec<OptionError>> {
             reads: is_read_only(&method),
             reply_to,
             retired: routing::option(&method.options(), RETIRED) == Some(Value::Bool(true)),
-            dedupe: delivery == "DEDUPE",
             resume: resume(&method).unwrap_or_else(|problem| {
                 errors.push(option_error(pool, &method, RESUME, problem));
                 None
@@ -191,23 +183,6 @@ impl FieldRef {
             optional: field.supports_presence() && field.cardinality() == Cardinality::Optional,
         }
     }
-}
-
-/// Returns the name of the method's `delivery` value, or an empty string if the option is not set.
-fn delivery(pool: &DescriptorPool, method: &MethodDescriptor) -> Result<String, String> {
-    let Some(Value::EnumNumber(number)) = routing::option(&method.options(), DELIVERY) else {
-        return Ok(String::new());
-    };
-    let name = pool.get_enum_by_name("outpost.v1.Delivery").and_then(|delivery| delivery.get_value(number));
-    let name = name.map(|value| value.name().to_owned()).unwrap_or_default();
-    if name == "DEDUPE" && (method.is_client_streaming() || method.is_server_streaming()) {
-        return Err(format!(
-            "method `{}` cannot use DEDUPE because only unary methods can be deduplicated; remove the option or use \
-             IDEMPOTENT",
-            method.name()
-        ));
-    }
-    Ok(name)
 }
 
 fn resume(method: &MethodDescriptor) -> Result<Option<Resume>, String> {

@@ -23,9 +23,9 @@ async fn grpc_web_call_succeeds() {
     }
 }
 
-/// gRPC-Web trailers are part of the body, so a forwarded or cached response must not set `content-length`.
+/// gRPC-Web trailers are part of the body, so a forwarded response must not set `content-length`.
 #[tokio::test]
-async fn grpc_web_reaches_remote_and_deduplicating_modules() {
+async fn grpc_web_reaches_remote_modules() {
     let cluster = nodes(2).start(|| app(ScriptedService::default())).await;
     cluster.host_of("kinds").await;
     let versions = [http::Version::HTTP_11, http::Version::HTTP_2];
@@ -37,16 +37,6 @@ async fn grpc_web_reaches_remote_and_deduplicating_modules() {
             assert_eq!(status, StatusCode::OK);
             assert_web_response(&body);
         }
-    }
-
-    let node = deliveries::stateless_app("n1", &Arc::default()).start(&ConfigSources::on_free_ports()).await.unwrap();
-    for version in versions {
-        let request = http::Request::post("/delivery.v1.Deliveries/Dedupe")
-            .header(header::CONTENT_TYPE, "application/grpc-web+proto");
-        let work = Work { text: "kept".to_owned(), ..Work::default() };
-        let (status, _, body) = http(node.ingress_address(), version, request, framed(&work)).await;
-        assert_eq!(status, StatusCode::OK);
-        assert_eq!(web_response::<Done>(&body).text, "kept");
     }
 }
 

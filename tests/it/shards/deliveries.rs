@@ -123,9 +123,9 @@ async fn discard_skips_one_firing_of_a_periodic_reminder() {
 }
 
 #[tokio::test]
-async fn retry_by_an_operator_runs_a_dedupe_receiver_again() {
+async fn retry_by_an_operator_runs_the_receiver_again() {
     let (cluster, actors, stage) = start(nodes(1).set("delivery.max_attempts", "2")).await;
-    let call = ending(Ending::Error, append("bob", "call", Via::DedupeCall));
+    let call = ending(Ending::Error, append("bob", "call", Via::Call));
     actors.run(send("ada", vec![call.clone()])).await.unwrap();
     wait_for_deliveries(&cluster, "actor", |list| list.deliveries.iter().any(|it| it.is_dead_letter)).await;
     assert_eq!(stage.runs(&call), 2);
@@ -141,7 +141,7 @@ async fn order_between_two_keys_holds_across_methods() {
     let (cluster, actors, _) = start(nodes(1)).await;
     let keys: Vec<String> = (0..30).map(|key| key.to_string()).collect();
     for key in &keys {
-        let ways = [Via::Event, Via::Call, Via::DedupeCall].into_iter().cycle();
+        let ways = [Via::Event, Via::Call, Via::OtherCall].into_iter().cycle();
         let sends = LABELS.into_iter().zip(ways).map(|(label, via)| append(key, label, via)).collect();
         actors.run(send(&format!("sender-{key}"), sends)).await.unwrap();
     }

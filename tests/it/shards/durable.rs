@@ -141,7 +141,7 @@ async fn page(cluster: &TestCluster) -> Vec<StoredEntity> {
 async fn crash_loses_no_change_and_no_response(engine: Engine) {
     let (mut cluster, counters, _) = start(engine.nodes(2), PLAIN, DURABLE).await;
     cluster.move_module("counter", "n2").await;
-    let once = async |step, id: &str| counters.add_once(with_id(step, id)).await.unwrap().get_ref().value;
+    let once = async |step, id: &str| counters.add(with_id(step, id)).await.unwrap().get_ref().value;
     for number in 0..100 {
         assert_eq!(once(add("ada", 1), &format!("call-{number}")).await, number);
     }

@@ -42,8 +42,7 @@ async fn deadlock_is_detected_across_nodes_and_threads() {
         for other in ["bob", "eve", "ian", "joe", "kim", "lee"] {
             let cycle = format!(r#"keyed.v1.Counter "ada" -> keyed.v1.Counter "{other}" -> keyed.v1.Counter "ada""#);
             let step = calling("ada", calling(other, add("ada", 1)));
-            refused(within("a rejection", counters.add(step.clone())).await, Code::FailedPrecondition, &cycle);
-            refused(within("a rejection", counters.add_once(step)).await, Code::FailedPrecondition, &cycle);
+            refused(within("a rejection", counters.add(step)).await, Code::FailedPrecondition, &cycle);
             counters.add(calling("ada", calling(other, add("zoe", 1)))).await.unwrap();
         }
     }
@@ -184,27 +183,6 @@ async fn shards_of_a_full_node_evict_durable_entities() {
     }
     // Each entity uses more than 100 bytes.
     evicted_to(&cluster, 80).await;
-}
-
-#[tokio::test]
-async fn busy_error_is_cached_only_if_method_started() {
-    let (_cluster, counters, rig) = start(nodes(1), |it| it.max_wait(Duration::from_millis(10)), |it| it).await;
-    let calls = async || {
-        let steps = [add("ada", 1), Step { then: Some(Box::new(add("ada", 1))), ..add("bob", 1) }];
-        let mut codes = Vec::new();
-        for (id, mut request) in (0_u32..).zip(steps.map(tonic::Request::new)) {
-            request.metadata_mut().insert("outpost-call-id", id.into());
-            codes.push(counters.add_once(request).await.map_or_else(|status| status.code(), |_| Code::Ok));
-        }
-        codes
-    };
-    rig.calls.shut(true);
-    let (holder, ()) = tokio::join!(biased; counters.add(waiting(add("ada", 0))), async {
-        assert_eq!(calls().await, [Code::Aborted; 2]);
-        rig.calls.shut(false);
-    });
-    holder.unwrap();
-    assert_eq!(calls().await, [Code::Ok, Code::Aborted]);
 }
 
 #[tokio::test]

@@ -102,7 +102,7 @@ async fn dead_letters_include_the_panic_message() {
     let sender = keys.find(|key| module.shard_of(key).name == "actor/0").unwrap();
     let mut sends = vec![script::append(&sender, "reminder", Via::Reminder)];
     for shard in ["actor/0", "actor/1"] {
-        for via in [Via::Call, Via::DedupeCall, Via::Event] {
+        for via in [Via::Call, Via::OtherCall, Via::Event] {
             let key = keys.find(|key| module.shard_of(key).name == shard).unwrap();
             sends.push(script::append(&key, "", via));
         }

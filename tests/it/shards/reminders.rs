@@ -29,7 +29,7 @@ async fn follow_moves_and_splits(tune: Tune, register: Register) {
     wait_serving(&cluster, "counter", |it| it.shards.len() == 3).await;
     cluster.move_module("counter", "n1").await;
     let left = &wait_for_deliveries(&cluster, "counter", |list| list.total == 1).await.deliveries[0];
-    assert_eq!([&left.key, &left.name, &left.method], ["ada", "later", "/keyed.v1.Counter/AddOnce"]);
+    assert_eq!([&left.key, &left.name, &left.method], ["ada", "later", "/keyed.v1.Counter/Add"]);
     for key in 0..60 {
         assert_eq!(value(&counters, &key.to_string()).await, 1);
     }

@@ -8,12 +8,7 @@ use super::*;
 async fn whole_module_and_its_shard_split_under_load() {
     let setup = nodes(2).voters(1);
     let (cluster, counters, _) = start(setup, PLAIN, |it| it.sharded(Shards::new(1))).await;
-    let once = async || {
-        let mut request = tonic::Request::new(add("ada", 5));
-        request.metadata_mut().insert("outpost-call-id", "first".parse().unwrap());
-        counters.add_once(request).await.unwrap().into_inner().value
-    };
-    once().await;
+    counters.add(add("ada", 5)).await.unwrap();
     let load = Load::on(&cluster, &["n1", "n2"], 50);
     for (parent, into, first) in
         [("counter", 5, "counter/0"), ("counter/2", 0, "counter/2.0"), ("counter/2.1", 3, "counter/2.1.0")]
@@ -24,7 +19,7 @@ async fn whole_module_and_its_shard_split_under_load() {
         cluster.move_module(first, "n2").await;
     }
     assert_eq!(load.check(&counters).await, 0);
-    assert_eq!((once().await, value(&counters, "ada").await), (0, 5), "cached responses should follow their keys");
+    assert_eq!(value(&counters, "ada").await, 5);
     refused(split(&cluster, "counter", 2).await, Code::FailedPrecondition, "already split");
     refused(split(&cluster, "counter/2", 2).await, Code::NotFound, "counter/0-1,2.0,2.1.0-2.1.2,3-4");
     let of_shard = cluster.any_admin().top(TopRequest { module: "counter/0".to_owned(), window_ms: 0 }).await;

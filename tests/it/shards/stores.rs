@@ -1,10 +1,7 @@
 //! Tests entities with a store that fails, is corrupt or belongs to another cluster.
 
 use outpost_proto::admin::v1::AdoptRequest;
-use outpost_tests::{
-    keyed::v1::counter_client::CounterClient,
-    processes::{self, Fleet, START},
-};
+use outpost_tests::processes::{self, Fleet, START};
 use wallets::v1::{DepositRequest, wallet_client::WalletClient};
 
 use super::*;
@@ -108,35 +105,17 @@ async fn damaged_row_harms_only_its_key() {
     healthy(&cluster).await;
 }
 
-/// An in-memory method may have had external side effects, so the node must not retry it.
-#[tokio::test]
-async fn dedupe_doubles_no_effect_through_a_crash() {
-    let setup = nodes(2).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s");
-    let (mut cluster, _, rig) = start(setup, PLAIN, |it| it).await;
-    cluster.move_module("counter", "n2").await;
-    let mut client = CounterClient::new(cluster.client("n1"));
-    rig.calls.shut(true);
-    let (lost, ()) = tokio::join!(client.add_once(with_id(waiting(add("ada", 100)), "once")), async {
-        rig.calls.reached(1).await;
-        cluster.kill("n2");
-        rig.calls.wait_until_empty().await;
-        rig.calls.shut(false);
-    });
-    assert_eq!(outcome_and_reason(&lost.unwrap_err()), "unknown connection-lost");
-    assert_eq!(rig.calls.arrivals(), 1, "the call was executed twice");
-}
-
 #[tokio::test]
 async fn commit_error_is_not_cached() {
     let (cluster, counters, rig) = start(with_store(1), PLAIN, STORED).await;
     let step = waiting(add("ada", 100));
     refuse_saves(&cluster, "true");
     assert_eq!(
-        outcome_and_reason(&counters.add_once(with_id(step.clone(), "once")).await.unwrap_err()),
+        outcome_and_reason(&counters.add(with_id(step.clone(), "once")).await.unwrap_err()),
         "unknown commit-unconfirmed"
     );
     assert_eq!(rig.calls.arrivals(), 1, "the call was executed twice");
     accept_saves(&cluster);
-    assert_eq!(counters.add_once(with_id(step, "once")).await.unwrap().get_ref().value, 0);
+    assert_eq!(counters.add(with_id(step, "once")).await.unwrap().get_ref().value, 0);
     assert_eq!(stored(&cluster, "ada"), Some(100));
 }

@@ -394,8 +394,7 @@ pub fn calls() -> Calls {
             not_executed: ended(End::NotExecuted),
             unknown: ended(End::Unknown),
             lost: book.ended.iter().filter(lost).count() as u64,
-            duplicated: book.executed.iter().filter(|(call, by)| by.len() > 1 && !book.lists.is_of_one(call)).count()
-                as u64,
+            duplicated: book.executed.values().filter(|by| by.len() > 1).count() as u64,
         }
     })
 }

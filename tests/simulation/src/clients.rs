@@ -80,12 +80,10 @@ enum CallTarget {
     Pad,
     Shelf,
     Ledger,
-    /// The ledger's `DEDUPE` method.
-    LedgerOnce,
 }
 
 impl CallTarget {
-    const ALL: [Self; 6] = [Self::Register, Self::Desk, Self::Pad, Self::Shelf, Self::Ledger, Self::LedgerOnce];
+    const ALL: [Self; 5] = [Self::Register, Self::Desk, Self::Pad, Self::Shelf, Self::Ledger];
 
     /// Picks a random method, directing at least half of the calls to the run's main target module.
     fn at_random(focus: &str) -> Self {
@@ -103,13 +101,8 @@ impl CallTarget {
             Self::Register | Self::Desk => None,
             Self::Pad => Some(PAD),
             Self::Shelf => Some(SHELF),
-            Self::Ledger | Self::LedgerOnce => Some(LEDGER),
+            Self::Ledger => Some(LEDGER),
         }
-    }
-
-    /// Returns `true` if a call can be retried with the same ID.
-    fn caches_responses(self) -> bool {
-        matches!(self, Self::Pad | Self::Shelf)
     }
 
     async fn call(self, channel: Channel, request: Request<Entry>) -> Result<Appended, Status> {
@@ -119,20 +112,9 @@ impl CallTarget {
             Self::Pad => PadClient::new(channel).append(request).await,
             Self::Shelf => ShelfClient::new(channel).append(request).await,
             Self::Ledger => LedgerClient::new(channel).append(request).await,
-            Self::LedgerOnce => LedgerClient::new(channel).append_once(request).await,
         };
         response.map(tonic::Response::into_inner)
     }
-}
-
-/// A call that will be retried.
-#[derive(Debug)]
-struct PendingRetry {
-    whom: CallTarget,
-    id: String,
-    times: u32,
-    /// Whether the first attempt started after the cluster had recovered.
-    began_calm: bool,
 }
 
 /// Makes a call and records its response.
@@ -147,9 +129,6 @@ async fn make(
     let work_ms = if rand::random_ratio(1, 8) { rand::random_range(0..300) } else { 0 };
     let mut request = Request::new(Entry { id: id.to_owned(), work_ms });
     request.metadata_mut().insert(CALL, id.parse().expect("an id is ASCII"));
-    if whom.caches_responses() {
-        request.metadata_mut().insert(keys::CALL_ID, id.parse().expect("an id is ASCII"));
-    }
     request.set_timeout(limit);
     book::sent(id, node.ip());
     orders.borrow_mut().in_flight += 1;
@@ -215,7 +194,6 @@ pub async fn call(
 ) {
     let mut channels: BTreeMap<SocketAddr, Channel> = BTreeMap::new();
     let mut was_calm = false;
-    let mut again: Option<PendingRetry> = None;
     let mut failing: Option<(SocketAddr, CallTarget)> = None;
     for number in 0_u64.. {
         sleep(Duration::from_millis(rand::random_range(0..=pause_ms))).await;
@@ -234,11 +212,8 @@ pub async fn call(
             channels.clear();
         }
         let channel = channels.entry(node).or_insert_with(|| channel(&board, node)).clone();
-        let PendingRetry { whom, id, times, began_calm } = again.take().unwrap_or_else(|| {
-            let whom = failing.map_or_else(|| CallTarget::at_random(focus), |(_, whom)| whom);
-            let id = format!("{}-{name}-{number}", whom.list().unwrap_or("register"));
-            PendingRetry { whom, id, times: 0, began_calm: calm }
-        });
+        let whom = failing.map_or_else(|| CallTarget::at_random(focus), |(_, whom)| whom);
+        let id = format!("{}-{name}-{number}", whom.list().unwrap_or("register"));
         let limit = match habit {
             _ if calm => Duration::from_secs(5),
             ClientStrategy::Random => Duration::from_millis(time_limit * rand::random_range(200..4000)),
@@ -249,21 +224,10 @@ pub async fn call(
         let module = if whom == CallTarget::Desk { DESK } else { whom.list().unwrap_or(REGISTER) };
         let is_outage = status::call_ended(Target { node, module, key: None }, limit, outcome.as_ref().err());
         failing = (habit == ClientStrategy::Persistent && is_outage).then_some((node, whom));
-        // A failed retry says nothing about the earlier attempts, so it must not overwrite their outcome.
-        if times == 0 || end == End::Acknowledged {
-            book::ended(&id, end);
-        }
-        let repeats = if end == End::Acknowledged { rand::random_ratio(1, 8) } else { true };
-        if whom.caches_responses() && end != End::NotExecuted && times < 3 && repeats {
-            again = Some(PendingRetry { whom, id: id.clone(), times: times + 1, began_calm });
-        }
+        book::ended(&id, end);
         if let Err(status) = &outcome {
             tracing::debug!(call = id, ?end, message = status.message(), "call failed");
-            // A crash during the first attempt can leave the outcome permanently unknown, because the module must not
-            // execute the call again.
-            let stays_unknown =
-                !began_calm && status.metadata().get(keys::REASON).is_some_and(|it| it == "interrupted");
-            if calm && !stays_unknown {
+            if calm {
                 book::violation("INV-6", format!("{id} failed on {node} after the cluster had recovered: {status}"));
             }
             if rand::random_bool(0.5) {

@@ -125,8 +125,6 @@ enum Broken {
     SecondAttempt,
     /// Seal the state while calls are in flight.
     EarlySeal,
-    /// Leave the dedupe cache behind when moving the state.
-    ForgottenResponses,
     /// Let a fenced store accept writes from a previous owner.
     NoFence,
     /// Serve a pre-copied or partial state after a failover.
@@ -141,8 +139,6 @@ enum Broken {
     EarlySplit,
     /// Evict an entity while a call or a save is using it.
     EarlyEviction,
-    /// Retry a `DEDUPE` call on an owner that lost the cached response in a crash.
-    BlindRepeat,
     /// Cancel a method that is modifying its entity when the caller disconnects.
     TornEntity,
     /// Commit the changes of a method that returns an error.
@@ -188,7 +184,6 @@ impl Options {
             Broken::NoCallerFence => SafetyRule::CallerChecksFence,
             Broken::SecondAttempt => SafetyRule::NoSecondAttempt,
             Broken::EarlySeal => SafetyRule::SealWaitsForCalls,
-            Broken::ForgottenResponses => SafetyRule::DedupeCacheMoves,
             Broken::NoFence => SafetyRule::FenceIsChecked,
             Broken::UnsealedCopy => SafetyRule::TargetWaitsForRelease,
             Broken::OldRoute => SafetyRule::EpochsIncrease,
@@ -196,7 +191,6 @@ impl Options {
             Broken::EndlessWait => SafetyRule::WaitTimeIsBounded,
             Broken::EarlySplit => SafetyRule::SplitSealsFirst,
             Broken::EarlyEviction => SafetyRule::EntityStaysWhileUsed,
-            Broken::BlindRepeat => SafetyRule::NoRetryAfterFailover,
             Broken::TornEntity => SafetyRule::WriterRunsToCompletion,
             Broken::CommittedError => SafetyRule::ErrorRollsBack,
             Broken::TwoClusters => SafetyRule::FenceChecksCluster,

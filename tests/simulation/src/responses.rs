@@ -56,8 +56,8 @@ impl ResponseLog {
         let call = said.as_ref().map_or("a call", |said| said.id.as_str());
         let ObservedResponse { module, epoch, from, .. } = response;
         let Some(from) = from else {
-            // An uncached response contains the epoch at which it was produced.
-            let epoch = said.as_ref().filter(|said| said.is_first_hand).map_or(epoch, |said| said.epoch);
+            // The ledger's response contains the epoch at which it was produced.
+            let epoch = said.as_ref().filter(|_| module == crate::state::LEDGER).map_or(epoch, |said| said.epoch);
             let by = self.taken_from(module, epoch, node)?;
             return Some(format!(
                 "{node} sent the response to {call} from `{module}` at epoch {epoch} after the failover at epoch {by}"

@@ -216,11 +216,7 @@ impl ledger_server::Ledger for LedgerService {
         sleep(Duration::from_millis(work_ms.into())).await;
         let place = store_request(cluster, epoch, Some(id.clone())).await;
         let place = place.map_err(|fenced| Status::aborted(fenced.to_string()))?;
-        Ok(Response::new(Appended { id, node: me(), generation: 0, epoch, place, is_first_hand: true }))
-    }
-
-    async fn append_once(&self, request: Request<Entry>) -> Result<Response<Appended>, Status> {
-        Ok(self.append(request).await?.map(|appended| Appended { is_first_hand: false, ..appended }))
+        Ok(Response::new(Appended { id, node: me(), generation: 0, epoch, place }))
     }
 }
 
@@ -393,7 +389,7 @@ impl Lists {
         list.push(id.to_owned());
         if again {
             self.violated(
-                "INV-2, duplicate effect",
+                "INV-2, duplicate execution",
                 format!("{id} was added twice to `{module}`, the second time at epoch {epoch}"),
             );
         }
@@ -402,30 +398,13 @@ impl Lists {
     /// Records a successful response.
     pub fn responded(&mut self, module: &'static str, appended: &Appended) {
         let response: Observed = (appended.epoch, appended.node.clone(), appended.place);
-        let Some((_, first)) = self.responses.get(&appended.id).cloned() else {
-            self.responses.insert(appended.id.clone(), (module, response));
-            if module == LEDGER && self.stored.iter().filter(|id| **id == appended.id).count() != 1 {
-                self.violated(
-                    "INV-3, lost update",
-                    format!("{} was acknowledged by the ledger but is not stored exactly once", appended.id),
-                );
-            }
-            return;
-        };
-        let one = first.0.min(response.0);
-        let other = first.0.max(response.0);
-        if first != response && !self.lost(module, one, other) {
-            let text = format!("{} received {first:?} and then {response:?} from `{module}`", appended.id);
-            self.violated("INV-2, duplicate effect", text);
-        }
-        // From now on, the entry is checked against the later response.
         self.responses.insert(appended.id.clone(), (module, response));
-    }
-
-    /// Returns `true` if the call targets an in-memory list, in which case this type checks it for duplicates.
-    #[must_use]
-    pub fn is_of_one(&self, call: &str) -> bool {
-        call.starts_with(PAD) || call.starts_with(SHELF)
+        if module == LEDGER && self.stored.iter().filter(|id| **id == appended.id).count() != 1 {
+            self.violated(
+                "INV-3, lost update",
+                format!("{} was acknowledged by the ledger but is not stored exactly once", appended.id),
+            );
+        }
     }
 
     /// Checks the instances that started serving during the last millisecond.

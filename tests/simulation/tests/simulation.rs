@@ -106,7 +106,6 @@ fn simulation_detects_each_broken_rule() {
         // The duplicate may be of an acknowledged call or of one that was reported as not executed.
         ("second-attempt", SEEDS, ["INV-2, duplicate execution", "INV-2, wrong outcome"]),
         ("early-seal", SEEDS, ["INV-3, lost update"; 2]),
-        ("forgotten-responses", SEEDS, ["INV-2, duplicate"; 2]),
         ("no-fence", SEEDS, ["INV-12, fencing"; 2]),
         // The node either serves the incomplete copy, or assumes that another node is serving and admits no calls.
         ("unsealed-copy", MANY, ["INV-3, wrong state", "INV-6"]),
@@ -115,7 +114,6 @@ fn simulation_detects_each_broken_rule() {
         ("endless-wait", SEEDS, ["INV-4, wait queue"; 2]),
         ("early-split", SEEDS, ["INV-3, lost update"; 2]),
         ("early-eviction", SEEDS, ["INV-8", "INV-3, lost update"]),
-        ("blind-repeat --with mute", SEEDS, ["INV-2, duplicate execution"; 2]),
         ("torn-entity", SEEDS, ["INV-8, torn"; 2]),
         ("committed-error", FEW, ["INV-15"; 2]),
         ("two-clusters", SEEDS, ["INV-12, fencing across clusters", "INV-6"]),

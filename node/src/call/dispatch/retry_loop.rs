@@ -1,6 +1,5 @@
 //! Retries calls whose response was lost, if the method allows it.
 
-use outpost_proto::v1::Delivery;
 use tokio::time::Instant;
 use tonic::{Status, body::Body};
 
@@ -9,10 +8,8 @@ use crate::{
     call::{
         attempt::AttemptResponse,
         retry::{self, AttemptOutcome, lost_hosts::LostHosts, pending::ReplayableRequest},
-        target::SlotTarget,
     },
-    context::{error::CallError, headers, message::Request},
-    host::dedupe::RETRY_WINDOW,
+    context::{error::CallError, message::Request},
 };
 
 impl Dispatch<'_> {
@@ -29,20 +26,14 @@ impl Dispatch<'_> {
         let mut lost_hosts = LostHosts::default();
         // The result of the most recent attempt that may have been executed.
         let mut lost = None;
-        // Epochs only increase, so this is a lower bound for every attempt.
-        let first_epoch = self.slot.epoch().unwrap_or_default();
-        let started_at = Instant::now();
         loop {
             let found = match first.take() {
                 Some(found) => found,
                 None => {
-                    let Some(mut request) = outgoing.request() else {
+                    let Some(request) = outgoing.request() else {
                         // The request was too large to buffer, so it cannot be sent again.
                         return lost.unwrap_or_else(|| Err(CallError::Panicked.into()));
                     };
-                    if lost.is_some() && self.method.delivery == Delivery::Dedupe {
-                        headers::write_retry_marker(request.headers_mut(), first_epoch);
-                    }
                     // The lost attempt may have run for a long time, which shouldn't count as waiting for the module.
                     let started_at = if lost.is_some() { Instant::now() } else { self.started_at };
                     Dispatch { started_at, ..*self }.find(HostSearch::new(request)).await
@@ -62,8 +53,7 @@ impl Dispatch<'_> {
                 AttemptOutcome::MayHaveRun => {
                     let fields = ended.as_ref().map_or_else(|it| it.metadata().as_ref(), |it| it.response.headers());
                     lost_hosts.note(fields, self.slot, self.path)?;
-                    let sees_cache = self.retry_sees_dedupe_cache() && started_at.elapsed() < RETRY_WINDOW;
-                    attempts.next_delay(self.method.delivery, sees_cache, &self.slot.service.retries)
+                    attempts.next_delay(self.method.delivery, &self.slot.service.retries)
                 }
             };
             match delay {
@@ -76,15 +66,6 @@ impl Dispatch<'_> {
                 }
                 _ => return ended,
             }
-        }
-    }
-
-    /// Returns `true` if a retry will see the dedupe cache of the instance that handled the previous attempt.
-    fn retry_sees_dedupe_cache(&self) -> bool {
-        match &**self.slot.target() {
-            SlotTarget::HostSet(hosts) if hosts.replicated => false,
-            SlotTarget::Pool(_) | SlotTarget::External(_) => false,
-            _ => self.slot.module_info().dedupe_cache_moves,
         }
     }
 

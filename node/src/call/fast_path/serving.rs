@@ -13,7 +13,6 @@ use outpost_proto::{
 use tokio::time::{Duration, Instant};
 use tonic::{Code, Extensions, Request, Response, Status, body::Body, metadata::MetadataMap};
 
-use super::is_direct;
 use crate::{
     call::{dispatch::response::CallBody, shard::key_field::ShardLookup, slot::Slot, target::SlotTarget},
     context::{
@@ -99,9 +98,9 @@ impl MuxExecution {
     /// Finds the local instance for a call.
     ///
     /// Returns the call as `Err` if it must take the general path, for example because the module is not local or the
-    /// method is deduplicated.
+    /// method is streaming.
     pub(crate) fn of(slot: &Arc<Slot>, method: MethodDelivery, call: MuxCall) -> Result<Self, MuxCall> {
-        if !is_direct(method) {
+        if !method.unary {
             return Err(call);
         }
         let Some(slot) = shard_of(slot, &call) else { return Err(call) };

@@ -6,12 +6,9 @@
 
 use std::collections::HashMap;
 
-use outpost_proto::{
-    routing::Routing,
-    shard::{Key, MAX_KEY},
-};
+use outpost_proto::shard::{Key, MAX_KEY};
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
-use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
+use prost_reflect::{FieldDescriptor, Kind};
 
 use crate::context::error::CallError;
 
@@ -54,13 +51,6 @@ impl KeyReader {
         // Enums are encoded as `int32` on the wire.
         let kind = if last.kind().as_enum().is_some() { Kind::Int32 } else { last.kind() };
         Some(Self { name: name.to_owned(), numbers, kind, has_presence: last.supports_presence() })
-    }
-
-    /// Creates a reader for the key that a method declares in its `.proto` file, if any.
-    pub(crate) fn declared(method: &MethodDescriptor) -> Option<Self> {
-        let routing = Routing::declared(method).ok()??;
-        let Routing::Key(name) = &routing else { return None };
-        Self::new(name, &routing.fields(method).ok()?)
     }
 
     /// Returns a string that identifies the key's field numbers and type, for checking whether two readers are

@@ -50,7 +50,6 @@ impl ModuleDriver {
             address: source.address,
             trust: self.deps.trust.clone(),
             state: instance.running.state.clone(),
-            replies: Arc::clone(&instance.dedupe_cache),
             progress: Arc::clone(&instance.received_bytes),
             limit: self.deps.max_state,
         };
@@ -185,7 +184,6 @@ impl ModuleDriver {
         let grace = self.deps.stream_grace_period;
         let limit = self.deps.seal_timeout;
         let events = self.events.0.clone();
-        let dedupe_cache = Arc::clone(&instance.dedupe_cache);
         let cancelled = Arc::clone(&instance.cancelled);
         // Reopening the gate changes its generation. Each step below is conditional on it, so that this future cannot
         // affect the gate after the move has been aborted.
@@ -236,7 +234,6 @@ impl ModuleDriver {
                 gate.if_generation(generation, || {
                     gate.close();
                     gate.cancel(Cancel::All);
-                    dedupe_cache.cancel_running(gate.epoch());
                 });
                 tracing::warn!(%module, calls, "cancelled in-flight calls that did not finish before the move");
                 // A call that is not being polled will notice the cancellation later, and its response is discarded.
@@ -316,7 +313,7 @@ impl ModuleDriver {
                     id,
                     move_id: movement.id,
                     to: movement.to.clone(),
-                    state: travels.then(|| (instance.running.state.clone(), Arc::clone(&instance.dedupe_cache))),
+                    state: instance.running.state.clone(),
                     sealed_move: instance.sealed_move.subscribe(),
                     events: self.events.0.clone(),
                     installed: self.installed.0.clone(),

@@ -20,7 +20,6 @@ use crate::{
     BoxError,
     context::CallContext,
     host::{
-        dedupe::Dedupe,
         entity_admin::EntityAdmin,
         gate::{Cancel, Gate},
         local::Local,
@@ -49,8 +48,6 @@ pub(super) struct Instance {
     pub(super) sealed_move: watch::Sender<u64>,
     /// Number of bytes of state received so far.
     pub(super) received_bytes: Arc<AtomicU64>,
-    /// Dedupe cache shared by all of the instance's services.
-    pub(super) dedupe_cache: Arc<Dedupe>,
     pub(super) cancelled: Arc<CancelCounts>,
     /// Whether the instance was sealed for a rebalancing move, which must not cancel calls.
     pub(super) is_rebalancing: bool,
@@ -67,21 +64,15 @@ pub(super) struct OpenParams {
 }
 
 impl Instance {
-    pub(super) fn new(
-        module: ModuleName,
-        running: FactoryRun,
-        built: Vec<BuiltService>,
-        dedupe_cache: Arc<Dedupe>,
-    ) -> Self {
+    pub(super) fn new(module: ModuleName, running: FactoryRun, built: Vec<BuiltService>) -> Self {
         Self {
             module,
-            services: services(&running, built, &dedupe_cache),
+            services: services(&running, built),
             running,
             opened: None,
             down: None,
             sealed_move: watch::Sender::new(0),
             received_bytes: Arc::default(),
-            dedupe_cache,
             cancelled: Arc::default(),
             is_rebalancing: false,
             children: Vec::new(),
@@ -91,7 +82,7 @@ impl Instance {
     /// Completes a restart by swapping in the newly built module. Returns the previous one and its services.
     pub(super) fn replace(&mut self, running: FactoryRun, built: Vec<BuiltService>) -> (FactoryRun, InstanceServices) {
         self.down = None;
-        let services = services(&running, built, &self.dedupe_cache);
+        let services = services(&running, built);
         (std::mem::replace(&mut self.running, running), std::mem::replace(&mut self.services, services))
     }
 
@@ -104,7 +95,7 @@ impl Instance {
         // Calls to a stateless module can finish here while the target is already serving, so a rebalancing move can
         // wait for them indefinitely without delaying other callers.
         let call_timeout = if self.is_rebalancing { Duration::MAX } else { limit };
-        finish_calls(module, &self.running.gate, &self.dedupe_cache, call_timeout, grace).await;
+        finish_calls(module, &self.running.gate, call_timeout, grace).await;
         let left = self.running.stop(limit.saturating_sub(started_at.elapsed()).max(MIN_TASK_GRACE_PERIOD)).await;
         let elapsed_ms = started_at.elapsed().as_millis() as u64;
         if left > 0 {
@@ -116,10 +107,10 @@ impl Instance {
     }
 }
 
-fn services(running: &FactoryRun, built: Vec<BuiltService>, dedupe_cache: &Arc<Dedupe>) -> InstanceServices {
+fn services(running: &FactoryRun, built: Vec<BuiltService>) -> InstanceServices {
     let mut services = InstanceServices::new();
     for BuiltService { service, local } in built {
-        services.push((service, local.with_gate(Arc::clone(&running.gate)).with_dedupe(Arc::clone(dedupe_cache))));
+        services.push((service, local.with_gate(Arc::clone(&running.gate))));
     }
     services
 }
@@ -127,13 +118,7 @@ fn services(running: &FactoryRun, built: Vec<BuiltService>, dedupe_cache: &Arc<D
 /// Waits for in-flight calls to finish after the admission gate has been closed.
 ///
 /// Streams are closed after `grace`, and all remaining calls are cancelled after `limit`.
-pub(super) async fn finish_calls(
-    module: &ModuleName,
-    gate: &Gate,
-    dedupe_cache: &Dedupe,
-    limit: Duration,
-    grace: Duration,
-) {
+pub(super) async fn finish_calls(module: &ModuleName, gate: &Gate, limit: Duration, grace: Duration) {
     let started_at = Instant::now();
     if timeout(limit.min(grace), gate.streams_drained()).await.is_err() {
         gate.cancel(Cancel::Streams);
@@ -142,7 +127,6 @@ pub(super) async fn finish_calls(
         let calls = gate.inside();
         tracing::warn!(%module, calls, "cancelled in-flight calls that did not finish before the module stopped");
         gate.cancel(Cancel::All);
-        dedupe_cache.cancel_running(gate.epoch());
         // Give the cancelled calls a moment to unwind, but do not wait for a call that is stuck.
         let _ = timeout(CANCEL_GRACE_PERIOD, gate.drained()).await;
     }

@@ -95,21 +95,6 @@ impl ModuleDriver {
         }
     }
 
-    /// Invalidates the cached responses of durable modules if the store has lost commits since the last call.
-    pub(super) fn invalidate_lost_responses(&mut self) {
-        let Some(store) = &self.deps.store else { return };
-        // Shards bring their caches along when they move, so the losses of other nodes count too.
-        let losses = store.condition().borrow().losses + self.state.borrow().store_losses;
-        if std::mem::replace(&mut self.store_losses, losses) == losses {
-            return;
-        }
-        for instance in self.instances.values() {
-            if self.modules.get(&instance.module).is_some_and(|runtime| runtime.store.is_some()) {
-                instance.dedupe_cache.invalidate();
-            }
-        }
-    }
-
     /// Advances every pending restart by one step.
     pub(super) fn restart_failed(&mut self) {
         let failed = self.instances.iter().filter(|(_, instance)| instance.running.tasks.replacement().is_some());
@@ -213,7 +198,6 @@ impl ModuleDriver {
         let gate = Arc::clone(gate);
         let tasks = tasks.clone();
         let state = state.clone();
-        let dedupe_cache = Arc::clone(&instance.dedupe_cache);
         let build = self.run_factory(self.prepare(module));
         let module = module.clone();
         let seal_timeout = self.deps.seal_timeout;
@@ -221,7 +205,7 @@ impl ModuleDriver {
         let permit = self.activation_permit(instance);
         async move {
             // Callers are already blocked, so streams are closed without a grace period.
-            let calls = finish_calls(&module, &gate, &dedupe_cache, seal_timeout, Duration::ZERO);
+            let calls = finish_calls(&module, &gate, seal_timeout, Duration::ZERO);
             tokio::join!(calls, tasks.wait_for_supervised(seal_timeout));
             tasks.interrupt();
             tasks.stop(seal_timeout).await;

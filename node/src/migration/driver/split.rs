@@ -112,11 +112,8 @@ impl ModuleDriver {
     pub(super) fn adopt(&mut self, parent: InstanceId, first: InstanceId) {
         let Some(parent) = self.instances.get_mut(&parent) else { return };
         let children = std::mem::take(&mut parent.children);
-        let dedupe_cache = Arc::clone(&parent.dedupe_cache);
-        for (id, PendingShard { name, range, running, built }) in (first..).zip(children) {
+        for (id, PendingShard { name, running, built, .. }) in (first..).zip(children) {
             self.install(name, id, running, built);
-            // A call to the parent may be retried against the new shard, which therefore needs its cached response.
-            self.instances[&id].dedupe_cache.inherit(&dedupe_cache, range);
         }
     }
 }

@@ -44,7 +44,7 @@ async fn lost_change_is_not_confirmed_from_the_response_cache(engine: Engine) {
     let mut reported_at = 0;
     // The second round checks that a loss is reported even if it comes right after another.
     for _ in 0..2 {
-        counters.add_once(with_id(add("ada", 10), "deposit")).await.unwrap();
+        counters.add(with_id(add("ada", 10), "deposit")).await.unwrap();
         assert_eq!(value(&counters, "ada").await, 110);
         engine.sql("DELETE FROM outpost_answers").await;
         engine.restore().await;

@@ -170,7 +170,7 @@ async fn sqlite_log_behind_a_long_reader_is_reported() {
 
 async fn failing_expiry_is_reported(engine: Engine) {
     let (cluster, counters, _) = start(engine.nodes(1), PLAIN, DURABLE).await;
-    counters.add_once(with_id(add("ada", 1), "first")).await.unwrap();
+    counters.add(with_id(add("ada", 1), "first")).await.unwrap();
     let [break_expiry, fix_expiry] = match engine {
         Engine::Sqlite(_) => [
             "CREATE TRIGGER keep BEFORE DELETE ON outpost_answers BEGIN SELECT RAISE(ABORT, 'permission denied'); END",

@@ -65,7 +65,7 @@ impl History {
             let step = add(&key.to_string(), 1);
             let call = async {
                 match (adds, self.workload.has_ids) {
-                    (true, true) => node.add_once(with_id(step, id)).await,
+                    (true, true) => node.add(with_id(step, id)).await,
                     (true, false) => node.add(step).await,
                     (false, _) => node.get(step).await,
                 }

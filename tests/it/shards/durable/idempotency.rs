@@ -15,31 +15,9 @@ on_both_engines!(retry_after_a_crash_takes_effect_once, concurrent_duplicates_ta
 const KEY: &str = "idempotency-key";
 const REUSED: &str = "not-executed idempotency-key-reused";
 
-/// A mutating method of the counter.
-#[derive(Debug, Clone, Copy)]
-enum Method {
-    Plain,
-    Dedupe,
-}
-
-const METHODS: [Method; 2] = [Method::Plain, Method::Dedupe];
-
-impl Method {
-    /// Calls the method and returns the counter's previous value.
-    async fn call(self, counters: &CounterHandle, request: Request<Step>) -> Result<i64, Status> {
-        let response = match self {
-            Self::Plain => counters.add(request).await,
-            Self::Dedupe => counters.add_once(request).await,
-        };
-        response.map(|response| response.get_ref().value)
-    }
-
-    fn request_line(self) -> &'static str {
-        match self {
-            Self::Plain => "POST /keyed.v1.Counter/Add",
-            Self::Dedupe => "POST /keyed.v1.Counter/AddOnce",
-        }
-    }
+/// Calls `Add` and returns the counter's previous value.
+async fn call(counters: &CounterHandle, request: Request<Step>) -> Result<i64, Status> {
+    counters.add(request).await.map(|response| response.get_ref().value)
 }
 
 fn with_key(step: Step, key: &str) -> Request<Step> {
@@ -52,21 +30,19 @@ async fn retry_after_a_crash_takes_effect_once(engine: Engine) {
     let (mut cluster, counters, _) = start(engine.nodes(2), PLAIN, STORED).await;
     cluster.move_module("counter", "n2").await;
     let calls = async || {
-        let mut values = vec![Method::Plain.call(&counters, with_id(add("ada", 1), "id")).await.unwrap()];
-        for method in METHODS {
-            values.push(method.call(&counters, with_key(add("ada", 10), "key")).await.unwrap());
-            let reused = method.call(&counters, with_key(add("ada", 11), "key")).await.unwrap_err();
-            assert_eq!((reused.code(), &*outcome_and_reason(&reused)), (Code::InvalidArgument, REUSED), "{method:?}");
-        }
-        values
+        let by_id = call(&counters, with_id(add("ada", 1), "id")).await.unwrap();
+        let by_key = call(&counters, with_key(add("ada", 10), "key")).await.unwrap();
+        let reused = call(&counters, with_key(add("ada", 11), "key")).await.unwrap_err();
+        assert_eq!((reused.code(), &*outcome_and_reason(&reused)), (Code::InvalidArgument, REUSED));
+        [by_id, by_key]
     };
-    assert_eq!(calls().await, [0, 1, 11]);
+    assert_eq!(calls().await, [0, 1]);
     cluster.kill("n2");
     cluster.host_of("counter").await;
-    assert_eq!(calls().await, [0, 1, 11], "retries should receive the original responses");
+    assert_eq!(calls().await, [0, 1], "retries should receive the original responses");
     let reused = counters.add(with_id(add("ada", 2), "id")).await.unwrap_err();
     assert_eq!(outcome_and_reason(&reused), REUSED);
-    assert_eq!(value(&counters, "ada").await, 21);
+    assert_eq!(value(&counters, "ada").await, 11);
 }
 
 async fn concurrent_duplicates_take_effect_once(engine: Engine) {
@@ -76,19 +52,17 @@ async fn concurrent_duplicates_take_effect_once(engine: Engine) {
         handles.push(cluster.handle::<CounterHandle>(&node));
         handles.push(outpost::Handle::over(cluster.client(&node)));
     }
-    for (before, method) in (0..).zip(METHODS) {
-        let duplicates = handles.iter().cycle().take(16).enumerate().map(|(attempt, handle)| {
-            // The idempotency key takes precedence over the call ID.
-            let mut request = with_key(waiting(add("ada", 1)), "key");
-            request.metadata_mut().insert("outpost-call-id", attempt.into());
-            method.call(handle, request)
-        });
-        for response in join_all(duplicates).await {
-            assert_eq!(response.unwrap(), before, "{method:?}");
-        }
+    let duplicates = handles.iter().cycle().take(16).enumerate().map(|(attempt, handle)| {
+        // The idempotency key takes precedence over the call ID.
+        let mut request = with_key(waiting(add("ada", 1)), "key");
+        request.metadata_mut().insert("outpost-call-id", attempt.into());
+        call(handle, request)
+    });
+    for response in join_all(duplicates).await {
+        assert_eq!(response.unwrap(), 0);
     }
-    assert_eq!(rig.calls.arrivals(), 2, "each method should run once");
-    assert_eq!(value(&counters, "ada").await, 2);
+    assert_eq!(rig.calls.arrivals(), 1, "the method should run once");
+    assert_eq!(value(&counters, "ada").await, 1);
 }
 
 #[tokio::test]
@@ -98,24 +72,22 @@ async fn key_identifies_a_call_in_every_protocol_and_through_every_node() {
     let quoted = format!("\"{longest}\"");
     let message = add("ada", 5).encode_to_vec();
     counters.add(add("ada", 1)).await.unwrap();
-    for (before, method) in [1, 6].into_iter().zip(METHODS) {
-        for node in cluster.node_names() {
-            let client = H2Client::connect(cluster.node(&node).ingress_address()).await;
-            let line = method.request_line();
-            let headers = [("content-type", "application/json"), (KEY, &*quoted)];
-            let json = client.call(line, &headers, r#"{"amount":5,"key":"ada"}"#).await;
-            assert!(json.text().contains(&format!(r#""value":"{before}""#)), "{method:?}: {}", json.text());
+    for node in cluster.node_names() {
+        let client = H2Client::connect(cluster.node(&node).ingress_address()).await;
+        let line = "POST /keyed.v1.Counter/Add";
+        let headers = [("content-type", "application/json"), (KEY, &*quoted)];
+        let json = client.call(line, &headers, r#"{"amount":5,"key":"ada"}"#).await;
+        assert!(json.text().contains(r#""value":"1""#), "{}", json.text());
 
-            for content_type in ["application/grpc", "application/grpc-web+proto"] {
-                let headers = [("content-type", content_type), ("te", "trailers"), (KEY, &*longest)];
-                let reply = client.call(line, &headers, envelope(0, &message)).await;
-                // Skip the compression flag and the three high bytes of the length.
-                let count = Count::decode_length_delimited(&reply.body[4..]).unwrap();
-                assert_eq!(count.value, before, "{method:?}, {content_type}");
-            }
+        for content_type in ["application/grpc", "application/grpc-web+proto"] {
+            let headers = [("content-type", content_type), ("te", "trailers"), (KEY, &*longest)];
+            let reply = client.call(line, &headers, envelope(0, &message)).await;
+            // Skip the compression flag and the three high bytes of the length.
+            let count = Count::decode_length_delimited(&reply.body[4..]).unwrap();
+            assert_eq!(count.value, 1, "{content_type}");
         }
     }
-    assert_eq!(value(&counters, "ada").await, 11);
+    assert_eq!(value(&counters, "ada").await, 6);
 }
 
 #[tokio::test]
@@ -125,17 +97,15 @@ async fn key_is_scoped_to_client_and_entity() {
     std::fs::write(&keys, key_set(&[&issuer])).unwrap();
     let setup = with_store(1).set("auth.jwt.keys", keys.path().to_str().unwrap()).set("auth.jwt.issuer", ISSUER);
     let setup = setup.set("auth.jwt.audiences", &format!("[\"{AUDIENCE}\"]"));
-    // The module is not sharded, so both entities share one dedupe cache.
     let (cluster, counters, _) = start(setup, PLAIN, STORED).await;
     let mut client = CounterClient::new(cluster.client("n1"));
     for subject in ["alice", "bob", "alice"] {
         let token = format!("Bearer {}", issuer.token(subject, "", 600));
         for entity in ["first", "second"] {
-            let mut request = with_key(add(entity, 1), "key");
-            request.metadata_mut().insert("authorization", token.parse().unwrap());
-            let metadata = request.metadata().clone();
-            client.add(request).await.unwrap();
-            client.add_once(Request::from_parts(metadata, tonic::Extensions::new(), add(entity, 10))).await.unwrap();
+            for mut request in [with_key(add(entity, 1), "key"), with_id(add(entity, 10), "id")] {
+                request.metadata_mut().insert("authorization", token.parse().unwrap());
+                client.add(request).await.unwrap();
+            }
         }
     }
     assert_eq!([value(&counters, "first").await, value(&counters, "second").await], [22, 22]);
@@ -153,11 +123,9 @@ async fn invalid_key_is_rejected_only_by_methods_that_use_it() {
             }
             request
         };
-        for method in METHODS {
-            let status = method.call(&counters, request()).await.unwrap_err();
-            assert_eq!(status.code(), Code::InvalidArgument, "{method:?}, {values:?}");
-            assert_eq!(outcome_and_reason(&status), "not-executed invalid-idempotency-key");
-        }
+        let status = call(&counters, request()).await.unwrap_err();
+        assert_eq!(status.code(), Code::InvalidArgument, "{values:?}");
+        assert_eq!(outcome_and_reason(&status), "not-executed invalid-idempotency-key");
         assert_eq!(counters.get(request()).await.unwrap().get_ref().value, 0);
     }
 }
@@ -166,30 +134,31 @@ async fn invalid_key_is_rejected_only_by_methods_that_use_it() {
 async fn retry_runs_again_if_nothing_was_committed() {
     let (cluster, counters, _) = start(with_store(1), PLAIN, DURABLE).await;
     let step = Step { then: Some(Box::new(add("bob", 1))), ..add("ada", 1) };
-    for (before, method) in (0..).zip(METHODS) {
-        // The method returns the error of its nested call.
-        refuse_saves(&cluster, "true");
-        method.call(&counters, with_key(step.clone(), "key")).await.unwrap_err();
-        accept_saves(&cluster);
-        for _ in 0..2 {
-            assert_eq!(method.call(&counters, with_key(step.clone(), "key")).await.unwrap(), before, "{method:?}");
-        }
+    // The method returns the error of its nested call.
+    refuse_saves(&cluster, "true");
+    call(&counters, with_key(step.clone(), "key")).await.unwrap_err();
+    accept_saves(&cluster);
+    for _ in 0..2 {
+        assert_eq!(call(&counters, with_key(step.clone(), "key")).await.unwrap(), 0);
     }
-    // Both nested calls took effect, so they did not inherit the key.
-    assert_eq!([value(&counters, "ada").await, value(&counters, "bob").await], [2, 2]);
+    // The nested call took effect only once, because the second retry received the stored response.
+    assert_eq!([value(&counters, "ada").await, value(&counters, "bob").await], [1, 1]);
 }
 
 #[tokio::test]
-async fn only_dedupe_methods_of_an_in_memory_entity_use_the_key() {
-    let (cluster, counters, _) = start(nodes(2), PLAIN, |it| it.sharded(Shards::new(1))).await;
-    for node in ["n1", "n2"] {
-        cluster.move_module("counter", node).await;
-        for entity in ["ada", "bob"] {
-            counters.add_once(with_key(add(entity, 10), "key")).await.unwrap();
-            let reused = counters.add_once(with_key(add(entity, 11), "key")).await.unwrap_err();
-            assert_eq!(outcome_and_reason(&reused), REUSED);
-            counters.add(with_key(add(entity, 1), "not a valid key")).await.unwrap();
-        }
+async fn in_memory_entity_ignores_the_key() {
+    let (_cluster, counters, _) = start(nodes(1), PLAIN, |it| it).await;
+    for key in ["key", "key", "not a valid key"] {
+        counters.add(with_key(add("ada", 1), key)).await.unwrap();
     }
-    assert_eq!([value(&counters, "ada").await, value(&counters, "bob").await], [12, 12]);
+    assert_eq!(value(&counters, "ada").await, 3);
+}
+
+#[tokio::test]
+async fn nested_call_does_not_inherit_the_key() {
+    let (_cluster, counters, _) = start(with_store(1), PLAIN, DURABLE).await;
+    for caller in ["ada", "eve"] {
+        counters.add(with_key(Step { then: Some(Box::new(add("bob", 1))), ..add(caller, 1) }, "key")).await.unwrap();
+    }
+    assert_eq!(value(&counters, "bob").await, 2);
 }

@@ -264,7 +264,7 @@ async fn node_serves_on_a_newer_schema(engine: Engine) {
     cluster.restart("n1").await;
     let counters: CounterHandle = cluster.handle("n1");
     wait_serving(&cluster, "counter", |_| true).await;
-    assert_eq!(counters.add_once(with_id(add("ada", 1), "call")).await.unwrap().get_ref().value, 1);
+    assert_eq!(counters.add(with_id(add("ada", 1), "call")).await.unwrap().get_ref().value, 1);
     counters.add(add("bob", 5)).await.unwrap();
     assert_eq!(engine.sql("SELECT state FROM outpost_entities ORDER BY state").await, ["2", "5"]);
     assert_eq!(engine.sql("SELECT schema_version FROM outpost_store").await, ["1000"]);

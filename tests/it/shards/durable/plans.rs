@@ -193,7 +193,7 @@ impl ExplainingServer {
 /// Makes calls that write and delete entities, and that cause deliveries and reminders.
 async fn make_calls(cluster: &TestCluster, desk: &Desk, key: &str) {
     let counters: CounterHandle = cluster.handle("n1");
-    counters.add_once(with_id(add("ada", 1), key)).await.unwrap();
+    counters.add(with_id(add("ada", 1), key)).await.unwrap();
     let later = Later { step: Some(Box::new(Step { deletes: true, ..add(key, 0) })), after_ms: 0, every_ms: 0 };
     counters.add(Step { later: Some(Box::new(later)), ..add(key, 1) }).await.unwrap();
 

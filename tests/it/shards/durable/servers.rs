@@ -8,7 +8,7 @@ async fn many_changes(counters: &CounterHandle) {
     for round in 0..3 {
         let keys: Vec<String> = (0..50).map(|key| key.to_string()).collect();
         let added =
-            join_all(keys.iter().map(|key| counters.add_once(with_id(add(key, 1), &format!("{key}-{round}"))))).await;
+            join_all(keys.iter().map(|key| counters.add(with_id(add(key, 1), &format!("{key}-{round}"))))).await;
         assert!(added.into_iter().all(|before| before.unwrap().get_ref().value == round));
     }
 }

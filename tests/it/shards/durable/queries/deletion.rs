@@ -48,7 +48,7 @@ async fn populate(cluster: &TestCluster, prefix: &str, count: usize) -> Model {
     let send = Op::Send("outsider".to_owned(), vec![Op::Fail]);
     cards.edit_once(&format!("{prefix}0"), prefix, &[push("line"), remind, send.clone(), send]).await.unwrap();
     let counters: CounterHandle = cluster.handle("n1");
-    counters.add_once(with_id(add(&format!("{prefix}0"), 1), prefix)).await.unwrap();
+    counters.add(with_id(add(&format!("{prefix}0"), 1), prefix)).await.unwrap();
     cluster.wait_idle().await;
     model
 }
