@@ -200,7 +200,7 @@ impl<T: 'static, P: IndexValue, V: CollectionValue> Collection<T, P, V> {
     /// The query sees the writes that the current transaction has made so far.
     pub fn query(self, entity: &Entity<T>) -> Query<(P, V), P> {
         let plan = entity.collection_model::<P>(self.name).map(|model| {
-            let mut plan = QueryPlan::collection(model.cloned(), self.name, entity.key().clone());
+            let mut plan = self.plan(model.cloned(), entity.key().clone());
             plan.has_stored_rows = entity.has_stored_rows();
             plan.pending = entity.pending_rows(self.name);
             plan
@@ -214,9 +214,15 @@ impl<T: 'static, P: IndexValue, V: CollectionValue> Collection<T, P, V> {
         Query::new(plan, decoder)
     }
 
+    pub(super) fn plan(self, model: Option<Arc<EntityModel>>, key: Key) -> QueryPlan {
+        let mut plan = QueryPlan::collection(model, self.name, key);
+        plan.versions_id = self.versions as usize;
+        plan
+    }
+
     pub(super) fn decoder(self) -> RowDecoder<(P, V)> {
         let versions = (self.versions)();
-        Arc::new(move |row: &RangeRow, value: &RowValue| decode(&versions, &row.entry, value).map(Some))
+        Arc::new(move |row: &RangeRow, value: &RowValue| decode(&versions, &row.entry, value))
     }
 
     fn encode(self, value: &V) -> Result<RowValue, EntityError> {

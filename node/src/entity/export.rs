@@ -88,7 +88,7 @@ impl<T: 'static, P: IndexValue, V: CollectionValue> Collection<T, P, V> {
             let RowLine { position, version, value } = serde_json::from_str(line)?;
             let row = RangeRow { entry: value_text::parse(position.get(), P::KINDS)?, key: header.key()?, value: None };
             match decode(&row, &RowValue { version, json: value.get().to_owned().into() }) {
-                Ok(item) => Ok(item.map(|(position, value)| (row.key, position, value))),
+                Ok((position, value)) => Ok(Some((row.key, position, value))),
                 Err(error) => Err(format!("failed to decode row {position} of entity {:?}: {error}", row.key).into()),
             }
         })?;

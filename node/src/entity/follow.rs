@@ -64,7 +64,7 @@ pub(super) fn rows<I: Send + 'static>(
     };
     let items = stream::try_unfold((follower, decoder), |(mut follower, decoder)| async move {
         let row = follower.next().await?;
-        let item = decode_row(&follower.plan, &decoder, &row)?.expect("only index entries can be outdated");
+        let item = decode_row(&follower.plan, &decoder, &row)?;
         Ok(Some((item, (follower, decoder))))
     });
     items.boxed()

@@ -2,7 +2,6 @@
 
 use std::{
     any::{Any, TypeId},
-    collections::HashMap,
     fmt,
     sync::Arc,
 };
@@ -12,7 +11,6 @@ use tonic::Status;
 
 use super::{
     collection::{Collection, CollectionValue},
-    metadata::IndexedValue,
     ordered::{self, IndexValue},
     value::{Entity, EntityState},
 };
@@ -22,13 +20,12 @@ use crate::{
         Module,
         data::{IndexDefinition, IndexedCollection, StateType},
     },
-    store::range_read::RangeRow,
 };
 
 /// A secondary index that maps entities with the state `T` to values of type `V`.
 ///
 /// Declare an index as a constant, register it with [`Module::index`], and read it through [`Queries`](crate::Queries).
-/// A query yields items of type `I`, which are `(key, state)` pairs unless the index was created with [`Index::items`] or
+/// A query yields items of type `I`, which are `(key, state)` pairs unless the index was created with
 /// [`Index::rows`].
 ///
 /// An entity's entries are written in the same transaction as its state, and only if they have changed. A query that
@@ -49,8 +46,8 @@ use crate::{
 ///
 /// # Limits
 ///
-/// An entity can have up to 4,096 values in an index, or 256 in a unique one. Each is limited to 1,024 bytes, and their
-/// total to 512 KiB. A change that exceeds these limits is rolled back. It fails with `INVALID_ARGUMENT` if one value is
+/// An entity can have up to 4,096 values in an index. Each is limited to 1,024 bytes, and their total to 512 KiB.
+/// A change that exceeds these limits is rolled back. It fails with `INVALID_ARGUMENT` if one value is
 /// too large. Otherwise, it fails with `INTERNAL` and is reported by `outpost status`.
 ///
 /// # Examples
@@ -79,18 +76,16 @@ use crate::{
 /// ```
 pub struct Index<T, V, I = (Key, T)> {
     pub(super) name: &'static str,
-    function: ValueFunction<T, V, I>,
+    pub(super) function: ValueFunction<T, V, I>,
     pub(super) is_unique: bool,
 }
 
-/// Converts a whole entity to the item that a query yields.
-type ToItem<T, I> = fn(Key, T) -> I;
-type ItemsFunction<T, V, I> = fn(&Entity<T>) -> Vec<(V, I)>;
+/// Pairs a key with its state. This tells the compiler that `I` is `(Key, T)`.
+pub(super) type ToItem<T, I> = fn(Key, T) -> I;
 
-enum ValueFunction<T, V, I> {
+pub(super) enum ValueFunction<T, V, I> {
     Optional(fn(&Entity<T>) -> Option<V>, ToItem<T, I>),
     Many(fn(&Entity<T>) -> Vec<V>, ToItem<T, I>),
-    Items(ItemsFunction<T, V, I>),
     /// Indexes the rows of the collection with this name.
     Rows(&'static str, fn(&I) -> Option<V>),
 }
@@ -105,8 +100,8 @@ impl<T, V: IndexValue> Index<T, V> {
 
     /// Creates an index with any number of values per entity, such as its tags.
     ///
-    /// A query returns an entity once for each of its values that match. To list things that are stored inside
-    /// entities, use [`Index::items`] instead.
+    /// A query returns an entity once for each of its values that match. To list things that belong to
+    /// entities, store them in a collection and use [`Index::rows`].
     pub const fn many(name: &'static str, values: fn(&Entity<T>) -> Vec<V>) -> Self {
         Self { name, function: ValueFunction::Many(values, |key, state| (key, state)), is_unique: false }
     }
@@ -120,11 +115,6 @@ impl<T, V: IndexValue> Index<T, V> {
     /// finish until they have been changed, and `outpost status` names one of them.
     pub const fn unique(name: &'static str, value: fn(&Entity<T>) -> Option<V>) -> Self {
         Self { name, function: ValueFunction::Optional(value, |key, state| (key, state)), is_unique: true }
-    }
-
-    /// Creates a [unique](Index::unique) index with any number of values per entity, such as a user's email addresses.
-    pub const fn unique_many(name: &'static str, values: fn(&Entity<T>) -> Vec<V>) -> Self {
-        Self { name, function: ValueFunction::Many(values, |key, state| (key, state)), is_unique: true }
     }
 
     /// Returns `true` if a call failed because another entity already has its value in this unique index.
@@ -154,8 +144,8 @@ impl<T, V: IndexValue, P: IndexValue, R: CollectionValue> Index<T, V, (Key, P, R
     /// The function takes the entity's key, the row's position and the row itself, and a query yields the same tuple.
     /// Rows that have the same value are ordered arbitrarily across entities, and by position within one.
     ///
-    /// Unlike with [`Index::items`], an entity can have any number of rows, and neither a write nor a query gets slower
-    /// as it grows. In return, a transaction that writes or removes a row before the end of the collection first waits
+    /// An entity can have any number of rows, and neither a write nor a query gets slower as it grows.
+    /// A transaction that writes or removes a row before the end of the collection first waits
     /// for the entity's previous commit and reads the row's old entries. Appending a row needs neither.
     ///
     /// # Examples
@@ -185,38 +175,6 @@ impl<T, V: IndexValue, P: IndexValue, R: CollectionValue> Index<T, V, (Key, P, R
 }
 
 impl<T, V: IndexValue, I> Index<T, V, I> {
-    /// Creates an index over the items inside entities, such as the bookings of a room or the lines of an order.
-    ///
-    /// The function returns a `(value, item)` pair for each item. A query yields the matching items instead of their
-    /// entities, and its limit, filters, count and page tokens all refer to items.
-    ///
-    /// Only the values are stored. Items are computed from the state when they are read, so changing their type doesn't
-    /// rebuild the index. In return, each item counts as its entire entity toward the 2 MiB limit of a page.
-    ///
-    /// Items of one entity can share a value, provided that the function returns them in a stable order. If one of them is
-    /// added or removed between two pages, another can be repeated or skipped. End the value with an ID to prevent that.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use outpost::{Page, prelude::*};
-    /// # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
-    /// # struct Booking { guest: String, start: u64 }
-    /// # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
-    /// # struct Room { bookings: std::collections::BTreeMap<u32, Booking> }
-    ///
-    /// const BY_GUEST: Index<Room, (String, u64), Booking> = Index::items("by-guest", |room| {
-    ///     room.bookings.values().map(|it| ((it.guest.clone(), it.start), it.clone())).collect()
-    /// });
-    ///
-    /// async fn my_bookings(rooms: &Queries<Room>, guest: &str, token: &str) -> Result<Page<Booking>, Status> {
-    ///     rooms.index(BY_GUEST).prefix(guest).descending().limit(20).after(token).await
-    /// }
-    /// ```
-    pub const fn items(name: &'static str, items: ItemsFunction<T, V, I>) -> Self {
-        Self { name, function: ValueFunction::Items(items), is_unique: false }
-    }
-
     /// Returns the values that the index has for an entity's state. This is mainly useful in unit tests.
     ///
     /// An index over [rows](Index::rows) has none.
@@ -224,34 +182,7 @@ impl<T, V: IndexValue, I> Index<T, V, I> {
         match self.function {
             ValueFunction::Optional(value, _) => value(entity).into_iter().collect(),
             ValueFunction::Many(values, _) => values(entity),
-            ValueFunction::Items(items) => items(entity).into_iter().map(|(value, _)| value).collect(),
             ValueFunction::Rows(..) => Vec::new(),
-        }
-    }
-
-    fn encode(&self, values: &[V]) -> Vec<Vec<u8>> {
-        let mut encoded: Vec<_> = values.iter().map(ordered::encode).collect();
-        if matches!(self.function, ValueFunction::Items(_)) {
-            number_duplicates(&mut encoded);
-        }
-        encoded
-    }
-
-    /// Returns the item that an entry refers to, given its entity's state. This runs module code, which may panic.
-    ///
-    /// Returns `None` if the entry was written by a version with a different function, and has yet to be corrected.
-    pub(super) fn item(&self, row: &RangeRow, state: T) -> Option<I> {
-        let key = row.key.clone();
-        match self.function {
-            ValueFunction::Optional(_, to_item) | ValueFunction::Many(_, to_item) => Some(to_item(key, state)),
-            ValueFunction::Items(items) => {
-                let stored = IndexedValue::of_entry(&row.entry, &key)?;
-                let (values, mut items): (Vec<V>, Vec<I>) =
-                    items(&Entity::restored(key, state.into())).into_iter().unzip();
-                let position = self.encode(&values).iter().position(|value| value == stored)?;
-                Some(items.swap_remove(position))
-            }
-            ValueFunction::Rows(..) => None,
         }
     }
 
@@ -273,19 +204,6 @@ impl<T, V: IndexValue, I> Index<T, V, I> {
     }
 }
 
-/// Makes equal values distinct, so that each of their items gets its own entry.
-fn number_duplicates(values: &mut [Vec<u8>]) {
-    let mut counts: HashMap<Vec<u8>, u32> = HashMap::new();
-    for value in values {
-        let count = counts.entry(value.clone()).or_default();
-        if *count > 0 {
-            value.push(ordered::DUPLICATE);
-            value.extend(count.to_be_bytes());
-        }
-        *count += 1;
-    }
-}
-
 impl Module {
     /// Adds an [`Index`] over the module's durable entities.
     ///
@@ -301,10 +219,11 @@ impl Module {
             collection: index.collection(),
             values: Arc::new(move |indexed: &dyn Any| {
                 const VALIDATED: &str = "the indexed type is validated at startup";
-                if let ValueFunction::Rows(_, value) = index.function {
-                    return index.encode(value(indexed.downcast_ref().expect(VALIDATED)).as_slice());
-                }
-                index.encode(&index.values(indexed.downcast_ref().expect(VALIDATED)))
+                let values = match index.function {
+                    ValueFunction::Rows(_, value) => Vec::from_iter(value(indexed.downcast_ref().expect(VALIDATED))),
+                    _ => index.values(indexed.downcast_ref().expect(VALIDATED)),
+                };
+                values.iter().map(ordered::encode).collect()
             }),
         });
         self

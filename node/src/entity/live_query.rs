@@ -82,7 +82,9 @@ impl<I: Send + Sync + 'static> LiveQuery<I> {
         plan.has_stored_rows = true;
         let RangeRead { from, to, limit, .. } = &plan.read;
         let filters: Vec<usize> = plan.filters.iter().map(RowFilter::id).collect();
-        let variant = format!("{:?} {from:?} {to:?} {filters:?} {limit} {}", TypeId::of::<I>(), plan.token);
+        // The key must include everything that affects the page, including how its rows are decoded.
+        let decoding = (TypeId::of::<I>(), plan.versions_id);
+        let variant = format!("{decoding:?} {from:?} {to:?} {filters:?} {limit} {}", plan.token);
         let key = [plan.identity(), variant.into_bytes()].concat();
         let mut queries = model.live_queries.lock();
         if let Some(Ok(query)) = queries.get(&key).and_then(Weak::upgrade).map(Arc::downcast) {

@@ -66,11 +66,6 @@ impl IndexedValue {
         if self.is_unique { self.value.clone() } else { [&self.value[..], &[0], key.as_bytes()].concat() }
     }
 
-    /// Returns the value in an [entry](Self::entry) of an index that is not unique.
-    pub(super) fn of_entry<'a>(entry: &'a [u8], key: &Key) -> Option<&'a [u8]> {
-        entry.strip_suffix(key.as_bytes())?.strip_suffix(&[0])
-    }
-
     fn edit(&self, key: &Key, action: IndexAction) -> IndexEdit {
         IndexEdit { name: self.index.clone(), entry: self.entry(key), action, row: None }
     }

@@ -37,8 +37,6 @@ use crate::{
 
 /// Maximum number of values that an entity can have in one index.
 const MAX_VALUES: usize = 4096;
-/// Maximum number of values in a unique index, each of which takes a slot in PostgreSQL's shared lock table.
-const MAX_UNIQUE_VALUES: usize = 256;
 /// Maximum total size of those values, in bytes. They are listed in the entity's row, which every change rewrites.
 const MAX_VALUES_BYTES: usize = 512 << 10;
 /// Maximum number of a module's shards on one node that delete a prefix at the same time.
@@ -195,9 +193,8 @@ pub(super) fn add_values(
     let mut computed = computed.map_err(|panic| IndexError::Panicked { name, message: panic_text(&*panic) })?;
     computed.sort_unstable();
     computed.dedup();
-    let limit = if index.is_unique { MAX_UNIQUE_VALUES } else { MAX_VALUES };
-    if computed.len() > limit {
-        return Err(IndexError::TooManyValues { name, count: computed.len(), limit });
+    if computed.len() > MAX_VALUES {
+        return Err(IndexError::TooManyValues { name, count: computed.len(), limit: MAX_VALUES });
     }
     if let Some(value) = computed.iter().find(|value| value.len() > MAX_VALUE_LEN) {
         return Err(IndexError::ValueTooLarge { name, size: value.len(), limit: MAX_VALUE_LEN });

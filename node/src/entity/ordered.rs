@@ -14,8 +14,6 @@ use std::{
 pub(super) const MAX_VALUE_LEN: usize = 1024;
 /// A byte that sorts after every type tag. Appending it to a prefix gives the end of the prefix's range.
 pub(super) const END: u8 = 0xff;
-/// A byte that separates a value from the number of a duplicate. It is not a type tag, so decoding stops there.
-pub(super) const DUPLICATE: u8 = 0xfe;
 
 const NULL: u8 = 0x01;
 const FALSE: u8 = 0x02;

@@ -18,7 +18,7 @@ use crate::store::{
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct Page<I> {
-    /// The `(key, state)` pairs or [items](crate::Index::items) of an index, or the `(position, value)` pairs of a
+    /// The `(key, state)` pairs or [rows](crate::Index::rows) of an index, or the `(position, value)` pairs of a
     /// collection.
     pub items: Vec<I>,
     /// The token to pass to [`Query::after`](crate::Query::after) for the next page, or an empty string if this is the
@@ -28,25 +28,21 @@ pub struct Page<I> {
     pub next_token: String,
 }
 
-/// Converts a row to an item, or to `None` if it is an outdated index entry. This runs module code, but never panics.
-pub(super) type RowDecoder<I> = Arc<dyn Fn(&RangeRow, &RowValue) -> Result<Option<I>, EntityError> + Send + Sync>;
+/// Converts a row to an item. This runs module code, but never panics.
+pub(super) type RowDecoder<I> = Arc<dyn Fn(&RangeRow, &RowValue) -> Result<I, EntityError> + Send + Sync>;
 
 impl<I> Page<I> {
     pub(super) fn decode(plan: &QueryPlan, decoder: &RowDecoder<I>, page: &EncodedPage) -> Result<Self, QueryError> {
         let mut items = Vec::with_capacity(page.rows.len());
         for row in &page.rows {
-            items.extend(decode_row(plan, decoder, row)?);
+            items.push(decode_row(plan, decoder, row)?);
         }
         Ok(Self { items, next_token: page.next_token.clone() })
     }
 }
 
 /// Decodes a row that has a value.
-pub(super) fn decode_row<I>(
-    plan: &QueryPlan,
-    decoder: &RowDecoder<I>,
-    row: &RangeRow,
-) -> Result<Option<I>, QueryError> {
+pub(super) fn decode_row<I>(plan: &QueryPlan, decoder: &RowDecoder<I>, row: &RangeRow) -> Result<I, QueryError> {
     decoder(row, row.value.as_ref().expect("rows without a value are skipped")).map_err(|error| {
         let subject = plan.subject();
         if let Some(model) = &plan.model {

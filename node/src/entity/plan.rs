@@ -44,6 +44,9 @@ pub(super) struct QueryPlan {
     token_scope: Vec<u8>,
     /// The conditions that a row in the range must also meet.
     pub(super) filters: Vec<RowFilter>,
+    /// The address of the function that upgrades a collection's rows, which can differ between two constants with the
+    /// same name and types. Zero for an index, whose items are decoded as the module registered them.
+    pub(super) versions_id: usize,
     /// Whether the store can contain matching rows.
     pub(super) has_stored_rows: bool,
     /// The uncommitted writes of the current transaction, which take precedence over the stored rows.
@@ -79,6 +82,7 @@ impl QueryPlan {
             token: String::new(),
             token_scope: Vec::new(),
             filters: Vec::new(),
+            versions_id: 0,
             has_stored_rows: true,
             pending: BTreeMap::new(),
         }

@@ -3,13 +3,7 @@
 //! A module can let others query its entities directly, although they otherwise only reach it through calls. A stream
 //! that is served by a shard ends when the shard moves, whereas one that reads the store doesn't.
 
-use std::{
-    fmt,
-    marker::PhantomData,
-    panic::{AssertUnwindSafe, catch_unwind},
-    sync::Arc,
-    time::Duration,
-};
+use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use outpost_proto::shard::{AsKey, Key, MAX_KEY};
@@ -17,9 +11,9 @@ use tonic::Status;
 
 use super::{
     collection::{Collection, CollectionValue},
-    error::{EntityError, IndexError, QueryError},
+    error::{EntityError, QueryError},
     follow,
-    index::Index,
+    index::{Index, ToItem, ValueFunction},
     model::{EntityModel, VisibleModels},
     ordered::{self, IndexValue},
     page::RowDecoder,
@@ -30,7 +24,6 @@ use super::{
     versions::Versions,
 };
 use crate::{
-    context::panics::panic_text,
     module::{FactoryInputs, Module, Parameter, Requirements, data::StateType},
     state::format::StateFormat,
     store::{batch::RowValue, range_read::RangeRow},
@@ -80,8 +73,7 @@ impl<T: EntityState> Queries<T> {
         Self { model: None, _state: PhantomData }
     }
 
-    /// Starts a query over an index, which yields `(key, state)` pairs or the index's [items](Index::items) or
-    /// [rows](Index::rows).
+    /// Starts a query over an index, which yields `(key, state)` pairs or the index's [rows](Index::rows).
     pub fn index<V: IndexValue, I: Send + Sync + 'static>(&self, index: Index<T, V, I>) -> Query<I, V> {
         let plan = self.model().and_then(|model| {
             let definition = index.definition();
@@ -89,27 +81,17 @@ impl<T: EntityState> Queries<T> {
             let found = found.ok_or(QueryError::Undeclared { kind: "index", name: index.name })?;
             Ok(QueryPlan::index(model, found))
         });
-        if let Some(collection) = index.collection()
-            && let Some(model) = self.model.clone()
-        {
-            let decoder = move |row: &RangeRow, value: &RowValue| {
-                let item = model.decode_row(collection.name, &row.key, position_of(&row.entry), value)?;
-                let problem = "the collection is registered with different types than this index has";
-                Ok(Some(*item.downcast().map_err(|_| EntityError::Row(problem.into()))?))
-            };
-            return Query::new(plan, Arc::new(decoder));
-        }
-        let decoder = self.decoder(move |row, state| {
-            catch_unwind(AssertUnwindSafe(|| index.item(row, state)))
-                .map_err(|panic| IndexError::Panicked { name: index.name, message: panic_text(&*panic) })
-        });
+        let decoder = match index.function {
+            ValueFunction::Optional(_, to_item) | ValueFunction::Many(_, to_item) => self.state_decoder(to_item),
+            ValueFunction::Rows(collection, _) => self.row_decoder(collection),
+        };
         Query::new(plan, decoder)
     }
 
     /// Returns the key and state of the entity that has `value` in a unique index.
     ///
-    /// If the index is not unique, this returns the matching entity with the lowest key. For [`Index::items`] and
-    /// [`Index::rows`], it returns the first match. For an index of strings, `value` can be a `&str`.
+    /// If the index is not unique, this returns the matching entity with the lowest key. For [`Index::rows`], it
+    /// returns the first match. For an index of strings, `value` can be a `&str`.
     ///
     /// # Errors
     ///
@@ -228,7 +210,7 @@ impl<T: EntityState> Queries<T> {
             let prefix = checked_key(prefix)?;
             Ok(QueryPlan::keys(model, prefix.as_bytes()))
         });
-        Query::new(plan, self.decoder(|row, state| Ok(Some((row.key.clone(), state)))))
+        Query::new(plan, self.state_decoder(|key, state| (key, state)))
     }
 
     /// Starts a query over the committed rows of one entity's collection, which yields `(position, value)` pairs.
@@ -241,7 +223,7 @@ impl<T: EntityState> Queries<T> {
     ) -> Query<(P, V), P> {
         let plan = self.model().and_then(|model| {
             model.check_collection::<P>(collection.name)?;
-            Ok(QueryPlan::collection(Some(Arc::clone(model)), collection.name, checked_key(key)?))
+            Ok(collection.plan(Some(Arc::clone(model)), checked_key(key)?))
         });
         Query::new(plan, collection.decoder())
     }
@@ -300,14 +282,21 @@ impl<T: EntityState> Queries<T> {
         self.model.as_ref().ok_or(QueryError::NoStore)
     }
 
-    fn decoder<I>(
-        &self,
-        to_item: impl Fn(&RangeRow, T) -> Result<Option<I>, IndexError> + Send + Sync + 'static,
-    ) -> RowDecoder<I> {
+    fn state_decoder<I: 'static>(&self, to_item: ToItem<T, I>) -> RowDecoder<I> {
         let versions = self.model.as_ref().and_then(|model| Arc::clone(&model.versions).downcast().ok());
         let versions: Arc<Versions<T>> = versions.unwrap_or_default();
         Arc::new(move |row: &RangeRow, value: &RowValue| {
-            Ok(to_item(row, versions.read_known_fields(value.version, StateFormat::Json, &value.json)?)?)
+            Ok(to_item(row.key.clone(), versions.read_known_fields(value.version, StateFormat::Json, &value.json)?))
+        })
+    }
+
+    fn row_decoder<I: 'static>(&self, collection: &'static str) -> RowDecoder<I> {
+        let model = self.model.clone();
+        Arc::new(move |row: &RangeRow, value: &RowValue| {
+            let model = model.as_ref().expect("without a store, a query fails before it has any rows");
+            let item = model.decode_row(collection, &row.key, position_of(&row.entry), value)?;
+            let problem = "the collection is registered with different types than this index has";
+            Ok(*item.downcast().map_err(|_| EntityError::Row(problem.into()))?)
         })
     }
 }

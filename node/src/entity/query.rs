@@ -104,9 +104,7 @@ impl<I: Send + Sync + 'static, V> Query<I, V> {
         if let Ok(plan) = &mut self.plan {
             let source = plan.clone();
             let decoder = Arc::clone(&self.decoder);
-            plan.filters.push(RowFilter(Arc::new(move |row| {
-                Ok(decode_row(&source, &decoder, row)?.is_some_and(|item| predicate(&item)))
-            })));
+            plan.filters.push(RowFilter(Arc::new(move |row| Ok(predicate(&decode_row(&source, &decoder, row)?)))));
         }
         self
     }

@@ -4,10 +4,22 @@ use outpost::Collection;
 
 use super::*;
 
-on_both_engines!(rows_follow_the_transactions_of_their_entity);
+on_both_engines!(rows_follow_the_transactions_of_their_entity, watchers_with_different_upgrades_do_not_share_pages);
 
 const ASCENDING: Op = Op::ReadRows { is_descending: false };
 const DESCENDING: Op = Op::ReadRows { is_descending: true };
+
+async fn watchers_with_different_upgrades_do_not_share_pages(engine: Engine) {
+    const MASKED: Collection<Card, u64, String> =
+        LINES.versions(|| Versions::since(1).then(|_: String| "***".to_owned()));
+    let (_cluster, cards, rig) = start_cards(engine.nodes(1), unindexed).await;
+    let queries = rig.queries("n1").await;
+    cards.edit("ada", &[push("secret")]).await.unwrap();
+    let mut full = queries.collection(LINES, "ada").watch();
+    assert_eq!(full.try_next().await.unwrap().unwrap().items, [line(1, "secret")]);
+    let mut masked = queries.collection(MASKED, "ada").watch();
+    assert_eq!(masked.try_next().await.unwrap().unwrap().items, [line(1, "***")]);
+}
 
 async fn rows_follow_the_transactions_of_their_entity(engine: Engine) {
     let (mut cluster, cards, rig) = start_cards(engine.nodes(1), unindexed).await;

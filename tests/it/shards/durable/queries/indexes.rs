@@ -9,7 +9,6 @@ use super::*;
 on_both_engines!(
     queries_match_a_model_on_every_node,
     invalid_queries_and_changes_fail_without_a_trace,
-    item_index_yields_each_matching_item_once,
     #[ignore = "slow"]
     filter_fails_instead_of_returning_an_incomplete_page,
 );
@@ -149,43 +148,6 @@ async fn invalid_queries_and_changes_fail_without_a_trace(engine: Engine) {
     cards.edit("1", &[Op::Visit, push("kept")]).await.unwrap();
     assert_eq!(queries.find(EMAIL, &model["1"].email).await.unwrap().unwrap().1.visits, 1);
     cards.set("1", &numbered(102)).await.expect_err("the trigger should reject a change of an indexed value");
-}
-
-/// Indexes each tag by its first letter.
-const INITIALS: Index<Card, String, String> = Index::items("initials", |card| {
-    card.tags.iter().map(|tag| (tag[..1].to_owned(), format!("{} {tag}", card.key()))).collect()
-});
-
-async fn item_index_yields_each_matching_item_once(engine: Engine) {
-    let (cluster, cards, rig) = start_cards(engine.nodes(1), |module| unindexed(module).index(INITIALS)).await;
-    let queries = rig.queries("n1").await;
-    let card = |tags: &str| Card { tags: tags.split(' ').map(str::to_owned).collect(), ..Card::default() };
-    cards.set("1", &card("bee ant boar bat")).await.unwrap();
-    cards.set("2", &card("cat bear")).await.unwrap();
-
-    let b = queries.index(INITIALS).prefix("b");
-    let mut expected = ["1 bee", "2 bear", "1 boar", "1 bat"];
-    assert_eq!(b.clone().limit(1).stream().try_collect::<Vec<_>>().await.unwrap(), expected);
-    expected.reverse();
-    let range = queries.index(INITIALS).range((Bound::Excluded("a".to_owned()), Bound::Included("b".to_owned())));
-    assert_eq!(range.descending().await.unwrap().items, expected);
-    assert_eq!(b.clone().count_up_to(10).await.unwrap(), 4);
-    assert_eq!(b.clone().filter(|item| item.ends_with('r')).await.unwrap().items, ["2 bear", "1 boar"]);
-    assert_eq!(queries.find(INITIALS, "c").await.unwrap().unwrap(), "2 cat");
-
-    // These stand in for another version of the application, which reads the entries of this one.
-    let other = Index::items("initials", |card: &outpost::Entity<Card>| vec![("c".to_owned(), card.tags.len())]);
-    assert_eq!(queries.index(other).await.unwrap().items, [2]);
-    let broken: Index<Card, String, ()> = Index::items("initials", |_| panic!("the test has asked for this"));
-    refused(queries.index(broken).await, Code::Internal, "failed to decode an item");
-
-    let mut pages = b.watch();
-    assert_eq!(pages.try_next().await.unwrap().unwrap().items.len(), 4);
-    cards.set("1", &card("bison")).await.unwrap();
-    assert_eq!(within("the new page", pages.try_next()).await.unwrap().unwrap().items, ["1 bison", "2 bear"]);
-
-    cards.set("3", &Card { tags: tags(4097, 4), ..Card::default() }).await.unwrap_err();
-    shown_for(&cluster, "cards", "4097 values in index `initials`").await;
 }
 
 async fn filter_fails_instead_of_returning_an_incomplete_page(engine: Engine) {
