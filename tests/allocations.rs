@@ -4,7 +4,7 @@
 use std::{alloc::System, sync::Arc};
 
 use futures_util::FutureExt as _;
-use outpost::{App, BoxError, ConfigSources};
+use outpost::{App, BoxError, ConfigSources, Module};
 use outpost_tests::v1::{
     Answer, Ask, RelayHandle,
     relay_server::{Relay, RelayServer},
@@ -51,7 +51,7 @@ fn local_call_allocates_no_more_than_a_trait_call() {
     // A current-thread runtime only runs tasks inside `block_on`, so no task allocates during the measurement.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let factory = || async { Ok::<_, BoxError>(RelayServer::new(Echo)) };
-    let app = App::new("echo", "1").module("echo", factory);
+    let app = App::new("echo", "1").add(Module::new("echo", factory));
     let node = runtime.block_on(app.start(&ConfigSources::on_free_ports())).unwrap();
     let handle: RelayHandle = node.handle().unwrap();
     let plain: Arc<dyn Relay> = Arc::new(Echo);

@@ -8,10 +8,7 @@ use std::collections::HashMap;
 use prost::{DecodeError, Message};
 use prost_types::method_options::IdempotencyLevel;
 
-use crate::{
-    routing::ANY_METHOD,
-    v1::{Delivery, Keyless},
-};
+use crate::{routing::ANY_METHOD, v1::Keyless};
 
 #[derive(Message)]
 struct FileSet {
@@ -61,8 +58,6 @@ struct Method {
 struct MethodOptions {
     #[prost(enumeration = "IdempotencyLevel", tag = "34")]
     idempotency_level: i32,
-    #[prost(enumeration = "Delivery", optional, tag = "52117")]
-    delivery: Option<i32>,
     #[prost(enumeration = "Keyless", tag = "52122")]
     keyless: i32,
     #[prost(bool, tag = "52123")]
@@ -76,12 +71,6 @@ struct MethodOptions {
 }
 
 impl MethodOptions {
-    /// Returns the `delivery` option if it is set, and otherwise derives a value from the standard `idempotency_level`.
-    fn declared_delivery(&self) -> Delivery {
-        let is_idempotent = self.idempotency_level() != IdempotencyLevel::IdempotencyUnknown;
-        if self.delivery.is_none() && is_idempotent { Delivery::Idempotent } else { self.delivery() }
-    }
-
     /// Returns `true` if a method of an entity service with these options can change its entity.
     fn writes_entity(&self) -> bool {
         self.idempotency_level() != IdempotencyLevel::NoSideEffects
@@ -92,8 +81,8 @@ impl MethodOptions {
 /// The properties of a method that determine whether its calls can be retried and who can make them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MethodDelivery {
-    /// Retry behavior when a response is lost.
-    pub delivery: Delivery,
+    /// Whether a call is retried when its response is lost.
+    pub idempotent: bool,
     /// Whether the method is unary.
     pub unary: bool,
     /// Whether the method takes a single request, meaning that it is unary or server-streaming.
@@ -112,10 +101,10 @@ pub fn deliveries(descriptors: &[u8], service: &str) -> Result<HashMap<String, M
     let read = |method: Method| {
         let options = method.options.unwrap_or_default();
         let unary = !method.client_streaming && !method.server_streaming;
-        let delivery = options.declared_delivery();
+        let idempotent = options.idempotency_level() != IdempotencyLevel::IdempotencyUnknown;
         let internal = options.internal || options.subscribe || options.retired || options.reply_to.is_some();
         let single_request = !method.client_streaming;
-        (format!("/{service}/{}", method.name), MethodDelivery { delivery, unary, single_request, internal })
+        (format!("/{service}/{}", method.name), MethodDelivery { idempotent, unary, single_request, internal })
     };
     Ok(methods(descriptors, service)?.into_iter().map(read).collect())
 }
@@ -178,46 +167,33 @@ fn find_service(descriptors: &[u8], service: &str) -> Result<Option<Service>, De
 mod tests {
     use super::*;
 
-    fn method(name: &str, delivery: Delivery, server_streaming: bool) -> Method {
-        let options = Some(MethodOptions { delivery: Some(delivery.into()), ..MethodOptions::default() });
+    fn method(name: &str, level: IdempotencyLevel, server_streaming: bool) -> Method {
+        let options = Some(MethodOptions { idempotency_level: level.into(), ..MethodOptions::default() });
         Method { name: name.to_owned(), options, server_streaming, ..Method::default() }
     }
 
     #[test]
-    fn delivery_is_once_without_option() {
+    fn only_methods_with_an_idempotency_level_are_idempotent() {
         let methods = vec![
             Method { name: "Plain".to_owned(), ..Method::default() },
-            method("Once", Delivery::Once, false),
-            method("Idempotent", Delivery::Idempotent, true),
+            method("Read", IdempotencyLevel::NoSideEffects, false),
+            method("Idempotent", IdempotencyLevel::Idempotent, true),
         ];
         let service = |name: &str, method| Service { name: name.to_owned(), method, options: None };
-        let services = vec![service("Cart", methods), service("Other", vec![method("Other", Delivery::Once, false)])];
+        let services = vec![
+            service("Cart", methods),
+            service("Other", vec![method("Other", IdempotencyLevel::Idempotent, false)]),
+        ];
         let set = FileSet { file: vec![File { package: "shop".to_owned(), service: services }] };
         let found = deliveries(&set.encode_to_vec(), "shop.Cart").unwrap();
-        let once = |unary| MethodDelivery { delivery: Delivery::Once, unary, single_request: true, internal: false };
+        let once = |unary| MethodDelivery { idempotent: false, unary, single_request: true, internal: false };
         let expected = [
             ("/shop.Cart/Plain".to_owned(), once(true)),
-            ("/shop.Cart/Once".to_owned(), once(true)),
-            ("/shop.Cart/Idempotent".to_owned(), MethodDelivery { delivery: Delivery::Idempotent, ..once(false) }),
+            ("/shop.Cart/Read".to_owned(), MethodDelivery { idempotent: true, ..once(true) }),
+            ("/shop.Cart/Idempotent".to_owned(), MethodDelivery { idempotent: true, ..once(false) }),
         ];
         assert_eq!(found, HashMap::from(expected));
         assert!(deliveries(b"\xff\xff", "shop.Cart").is_err());
-    }
-
-    #[test]
-    fn idempotency_level_applies_unless_delivery_is_set() {
-        let of = |level: IdempotencyLevel, delivery: Option<Delivery>| {
-            MethodOptions {
-                idempotency_level: level.into(),
-                delivery: delivery.map(i32::from),
-                ..MethodOptions::default()
-            }
-            .declared_delivery()
-        };
-        assert_eq!(of(IdempotencyLevel::IdempotencyUnknown, None), Delivery::Once);
-        assert_eq!(of(IdempotencyLevel::Idempotent, None), Delivery::Idempotent);
-        assert_eq!(of(IdempotencyLevel::NoSideEffects, None), Delivery::Idempotent);
-        assert_eq!(of(IdempotencyLevel::Idempotent, Some(Delivery::Once)), Delivery::Once);
     }
 
     #[test]
@@ -250,6 +226,6 @@ mod tests {
     #[test]
     fn option_number_matches_the_published_file() {
         let file = include_str!("../proto/outpost/v1/options.proto");
-        assert!(file.contains("Delivery delivery = 52117;"));
+        assert!(file.contains("Keyless keyless = 52122;"));
     }
 }

@@ -35,7 +35,7 @@ impl Relay for Cycle {
 #[tokio::test]
 async fn circular_call_ends_at_the_depth_limit() {
     let factory = |relay: RelayHandle| async move { Ok::<_, BoxError>(RelayServer::new(Cycle(relay))) };
-    let node = start(App::new("cycle", "1").module("cycle", factory)).await;
+    let node = start(App::new("cycle", "1").add(Module::new("cycle", factory))).await;
     let direct = node.handle::<RelayHandle>().unwrap().unary(Ask::default()).await.unwrap_err();
     let wire = RelayClient::new(node.channel()).unary(Ask::default()).await.unwrap_err();
     for status in [direct, wire] {
@@ -87,7 +87,7 @@ async fn start_panicking(when: &'static str) -> (Node, RelayHandle, oneshot::Rec
         let entered = Mutex::new(entered.lock().unwrap().take());
         async move { Ok::<_, BoxError>(RelayServer::new(PanicsOutsidePoll { when, entered })) }
     };
-    let node = start(App::new("careless", "1").module("careless", factory)).await;
+    let node = start(App::new("careless", "1").add(Module::new("careless", factory))).await;
     let handle = node.handle().unwrap();
     (node, handle, has_entered)
 }
@@ -193,7 +193,7 @@ async fn deadline_applies_while_module_starts() {
         Err::<KindsServer<LeaksRequests>, BoxError>(format!("the call ended with {:?}", status.code()).into())
     };
     let hangs = || std::future::pending::<Result<RelayServer<Cycle>, BoxError>>();
-    let app = App::new("waits", "1").module("waits", waits).module("hangs", hangs);
+    let app = App::new("waits", "1").add(Module::new("waits", waits)).add(Module::new("hangs", hangs));
     let error = app.start(&ConfigSources::on_free_ports()).await.unwrap_err();
     assert!(matches!(&error, StartError::Factory { .. }), "{error}");
     assert!(error.to_string().contains("DeadlineExceeded"), "{error}");

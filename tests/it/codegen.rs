@@ -13,7 +13,7 @@ use awkward::{
     },
 };
 use futures_util::StreamExt as _;
-use outpost::{App, BoxError, ConfigSources, Handle as _, services};
+use outpost::{App, BoxError, ConfigSources, Handle as _, Module, services};
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -148,7 +148,7 @@ async fn word() -> Result<bare::bare_server::BareServer<Word>, BoxError> {
 
 #[tokio::test]
 async fn rust_keywords_work_as_method_and_message_names() {
-    let app = App::new("awkward", "1").module("awkward", factory).module("word", word);
+    let app = App::new("awkward", "1").add(Module::new("awkward", factory)).add(Module::new("word", word));
     let node = app.start(&ConfigSources::on_free_ports()).await.unwrap();
     let message =
         BoxMessage { r#type: Some("t".to_owned()), r#fn: [("a".to_owned(), 1)].into(), ..BoxMessage::default() };
@@ -186,7 +186,8 @@ async fn rust_keywords_work_as_method_and_message_names() {
 #[tokio::test]
 async fn default_stub_returns_unimplemented() {
     let stub = || async { Ok::<_, BoxError>(bare::bare_server::BareServer::new(Stub)) };
-    let node = App::new("stub", "1").module("stub", stub).start(&ConfigSources::on_free_ports()).await.unwrap();
+    let node =
+        App::new("stub", "1").add(Module::new("stub", stub)).start(&ConfigSources::on_free_ports()).await.unwrap();
     let status = node.handle::<bare::BareHandle>().unwrap().call(bare::Word::default()).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::Unimplemented);
 }
@@ -217,7 +218,7 @@ async fn context() -> Result<names::context_service_server::ContextServiceServer
 /// Renaming generated Rust types must not affect the service and method names on the wire.
 #[tokio::test]
 async fn renamed_service_keeps_its_wire_name() {
-    let app = App::new("awkward", "1").module("context", context);
+    let app = App::new("awkward", "1").add(Module::new("context", context));
     let node = app.start(&ConfigSources::on_free_ports()).await.unwrap();
     assert_eq!(names::ContextServicePort::SERVICE, "awkward.names.Context");
     let port: names::ContextServicePort = node.handle().unwrap();

@@ -130,19 +130,19 @@ async fn program_errors(app: App) -> Vec<ProgramError> {
 
 #[tokio::test]
 async fn service_registered_twice_is_refused() {
-    let errors = program_errors(program().module("first", kinds).module("second", kinds)).await;
+    let errors = program_errors(program().add(Module::new("first", kinds)).add(Module::new("second", kinds))).await;
     let [ProgramError::DuplicateService { service, first, second }] = errors.as_slice() else { panic!("{errors:?}") };
     assert_eq!((service.as_str(), first.as_str(), second.as_str()), ("kinds.v1.Kinds", "first", "second"));
 
     let twice = async || Ok::<_, BoxError>(services(KindsServer::new(Responder::default())).and(kinds().await?));
-    let errors = program_errors(program().module("greedy", twice)).await;
+    let errors = program_errors(program().add(Module::new("greedy", twice))).await;
     let [ProgramError::DuplicateService { first, second, .. }] = errors.as_slice() else { panic!("{errors:?}") };
     assert_eq!((first.as_str(), second.as_str()), ("greedy", "greedy"));
 }
 
 #[tokio::test]
 async fn unregistered_dependency_is_refused() {
-    let errors = program_errors(program().module("relay", relay)).await;
+    let errors = program_errors(program().add(Module::new("relay", relay))).await;
     let [ProgramError::UnknownService { module, service, known }] = errors.as_slice() else { panic!("{errors:?}") };
     assert_eq!((module.as_str(), service.as_str()), ("relay", "kinds.v1.Kinds"));
     assert_eq!(known, &["relay"]);
@@ -154,7 +154,7 @@ async fn unregistered_dependency_is_refused() {
 
 #[tokio::test]
 async fn duplicate_module_name_is_refused() {
-    let errors = program_errors(program().module("same", kinds).module("same", responder)).await;
+    let errors = program_errors(program().add(Module::new("same", kinds)).add(Module::new("same", responder))).await;
     let [ProgramError::DuplicateName(name)] = errors.as_slice() else { panic!("{errors:?}") };
     assert_eq!(name.as_str(), "same");
 }
@@ -171,7 +171,7 @@ async fn a_factory_that_fails_is_named_with_its_causes() {
         let cause = std::io::Error::other("the disk is gone");
         if true { Err(BoxError::from(Store(cause))) } else { kinds().await }
     };
-    let error = start_error(program().module("broken", factory).module("relay", relay)).await;
+    let error = start_error(program().add(Module::new("broken", factory)).add(Module::new("relay", relay))).await;
     let StartError::Factory { module, error } = error else { panic!("{error:?}") };
     assert_eq!((module.as_str(), error.as_str()), ("broken", "failed to open the store: the disk is gone"));
 }
@@ -188,8 +188,8 @@ async fn a_factory_that_panics_is_named() {
         kinds().await
     };
     for (app, text) in [
-        (program().module("broken", at_once).module("relay", relay), "in its first lines"),
-        (program().module("broken", later).module("relay", relay), "after an await"),
+        (program().add(Module::new("broken", at_once)).add(Module::new("relay", relay)), "in its first lines"),
+        (program().add(Module::new("broken", later)).add(Module::new("relay", relay)), "after an await"),
     ] {
         assert_panicked(app, text).await;
     }
@@ -223,8 +223,9 @@ async fn panic_in_state_default_or_error_display_is_reported() {
     let made = |_: State<SerdeState<Table>>| async { kinds().await };
     let failed = || async { if true { Err(BoxError::from(PanicsOnDisplay)) } else { kinds().await } };
     let state = "failed to create the initial state: panic in `default`";
-    assert_panicked(program().module("broken", made).module("relay", relay), state).await;
-    assert_panicked(program().module("broken", failed).module("relay", relay), "panic in `fmt`").await;
+    assert_panicked(program().add(Module::new("broken", made)).add(Module::new("relay", relay)), state).await;
+    assert_panicked(program().add(Module::new("broken", failed)).add(Module::new("relay", relay)), "panic in `fmt`")
+        .await;
 }
 
 #[test]
@@ -244,8 +245,8 @@ async fn start_timeout_names_the_hanging_factory() {
         kinds().await
     };
     for app in [
-        program().module("waits", waits).module("hangs", hangs),
-        program().module("hangs", hangs).module("waits", waits),
+        program().add(Module::new("waits", waits)).add(Module::new("hangs", hangs)),
+        program().add(Module::new("hangs", hangs)).add(Module::new("waits", waits)),
     ] {
         let error = start_error_with(app, ConfigSources::on_free_ports().set("node.start_timeout", "200ms")).await;
         let StartError::FactoryTimeout { module, awaited_by, .. } = &error else { panic!("{error:?}") };
@@ -273,9 +274,11 @@ async fn factories_that_call_each_other_are_named() {
         responder().await
     }
     for app in [
-        program().module("one", calls_relay).module("two", calls_kinds),
-        program().module("one", calls_relay).add(Module::new("two", calls_kinds_by_channel).depends_on("one")),
-        program().module("two", swallows_the_error).module("one", calls_relay),
+        program().add(Module::new("one", calls_relay)).add(Module::new("two", calls_kinds)),
+        program()
+            .add(Module::new("one", calls_relay))
+            .add(Module::new("two", calls_kinds_by_channel).depends_on("one")),
+        program().add(Module::new("two", swallows_the_error)).add(Module::new("one", calls_relay)),
     ] {
         let error = start_error(app).await;
         let StartError::FactoryCycle(cycle) = &error else { panic!("{error:?}") };
@@ -299,9 +302,13 @@ async fn cycle_of_three_factories_is_reported() {
         kinds.unary(Ask::default()).await?;
         health().await
     }
-    let error =
-        start_error(program().module("a", first).add(Module::new("b", second).depends_on("c")).module("c", third))
-            .await;
+    let error = start_error(
+        program()
+            .add(Module::new("a", first))
+            .add(Module::new("b", second).depends_on("c"))
+            .add(Module::new("c", third)),
+    )
+    .await;
     let StartError::FactoryCycle(cycle) = &error else { panic!("{error:?}") };
     let mut cycle = names(cycle);
     assert_eq!((cycle.len(), cycle.first()), (4, cycle.last()), "{cycle:?}");
@@ -340,9 +347,10 @@ async fn factory_cycle_through_a_running_module_is_reported() {
         HealthClient::new(context.channel()).check(HealthCheckRequest::default()).await?;
         responder().await
     }
-    let error =
-        start_error(program().module("asked-back", asked_back).add(Module::new("asks", asks).depends_on("asked-back")))
-            .await;
+    let error = start_error(
+        program().add(Module::new("asked-back", asked_back)).add(Module::new("asks", asks).depends_on("asked-back")),
+    )
+    .await;
     let StartError::FactoryCycle(cycle) = &error else { panic!("{error:?}") };
     assert!(names(cycle).contains(&"asks"), "{cycle:?}");
 }
@@ -365,7 +373,7 @@ async fn a_factory_may_call_a_module_that_starts_later() {
             }
             Ok::<_, BoxError>(KindsServer::new(ScriptedService::default()))
         };
-        let node = start(program().add(module).module("late", late)).await;
+        let node = start(program().add(module).add(Module::new("late", late))).await;
         let relay: RelayHandle = node.handle().unwrap();
         assert_eq!(relay.unary(Ask::default()).await.unwrap().get_ref().text, "early");
     }
@@ -376,7 +384,7 @@ async fn mutual_module_dependencies_are_allowed_and_reported() {
     async fn knows_relay(_: RelayHandle) -> FactoryResult<KindsServer<impl Kinds>> {
         Ok(KindsServer::new(ScriptedService::default()))
     }
-    let node = start(program().module("kinds", knows_relay).module("relay", relay)).await;
+    let node = start(program().add(Module::new("kinds", knows_relay)).add(Module::new("relay", relay))).await;
     let described = node.describe();
     assert_eq!(described.cycles.len(), 1, "{described:?}");
     assert_eq!(described.cycles[0].modules, ["kinds", "relay", "kinds"]);
@@ -394,7 +402,7 @@ async fn third_party_service_runs_as_a_module_unchanged() {
         Ok(server)
     }
     let module = Module::new("health", own_health).public().descriptors(tonic_health::pb::FILE_DESCRIPTOR_SET);
-    let node = start(program().add(module).module("kinds", kinds)).await;
+    let node = start(program().add(module).add(Module::new("kinds", kinds))).await;
     let channel = Endpoint::try_from(format!("http://{}", node.ingress_address())).unwrap().connect_lazy();
     let about = HealthCheckRequest { service: "of the module".to_owned() };
     let response = HealthClient::new(channel).check(about.clone()).await.unwrap();
@@ -435,7 +443,7 @@ async fn two_services_of_a_module_share_its_state() {
         let shared = Arc::new(Responder::default());
         Ok::<_, BoxError>(services(KindsServer::from_arc(Arc::clone(&shared))).and(RelayServer::from_arc(shared)))
     };
-    let node = start(program().module("both", both)).await;
+    let node = start(program().add(Module::new("both", both))).await;
     assert_eq!(node.describe().modules[0].services, ["kinds.v1.Kinds", "kinds.v1.Relay"]);
     let kinds: KindsHandle = node.handle().unwrap();
     let relay: RelayHandle = node.handle().unwrap();
@@ -476,7 +484,7 @@ async fn desk(config: Config<Desk>) -> FactoryResult<RelayServer<impl Relay>> {
 }
 
 fn with_desk() -> App {
-    program().module("front-desk", desk).module("kinds", kinds)
+    program().add(Module::new("front-desk", desk)).add(Module::new("kinds", kinds))
 }
 
 fn config_errors(sources: &ConfigSources) -> Vec<ConfigError> {
@@ -647,13 +655,13 @@ async fn a_start_that_fails_ends_the_tasks_of_modules() {
     // Delay the failure so that the task has been spawned.
     let late = Arc::new(Notify::new());
     let after = Arc::clone(&late);
-    let app = with_task(Task::Ends, &ended).module("broken", move || {
+    let app = with_task(Task::Ends, &ended).add(Module::new("broken", move || {
         let after = Arc::clone(&after);
         async move {
             after.notified().await;
             broken().await
         }
-    });
+    }));
     late.notify_one();
     let error = start_error(app).await;
     assert!(matches!(error, StartError::Factory { .. }), "{error:?}");

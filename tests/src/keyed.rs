@@ -153,8 +153,10 @@ impl KeyedCounter for Counters {
         match later.map(|later| *later) {
             Some(Later { step: Some(step), after_ms, every_ms }) => {
                 let once = CounterCall::add(&step).after(Duration::from_millis(after_ms));
-                counter
-                    .remind("later", if every_ms > 0 { once.every(Duration::from_millis(every_ms)) } else { once })?;
+                counter.remind(
+                    "later",
+                    if every_ms > 0 { once.every(Duration::from_millis(every_ms)) } else { once.into() },
+                )?;
             }
             Some(_) => drop(counter.cancel_reminder("later")),
             None if deletes => counter.delete(),

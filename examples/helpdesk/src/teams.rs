@@ -35,7 +35,7 @@ impl KeyedTeams for Teams {
         match reply.outcome {
             Outcome::Done(()) => {
                 team.set_plan(Plan::InReview);
-                self.0.send(team, ProvidersCall::review(team).delay(DAY).within(DAY).reply_to(TeamsCall::reviewed))?;
+                self.0.send(team, ProvidersCall::review(team).after(DAY).within(DAY).reply_to(TeamsCall::reviewed))?;
             }
             Outcome::Failed(_) => team.set_plan(Plan::Declined),
             Outcome::Unknown(_) => self.refund(team)?,

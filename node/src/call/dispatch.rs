@@ -25,7 +25,7 @@ use std::{borrow::Cow, sync::Arc, time::Duration};
 
 use arc_swap::Guard;
 use futures_util::future::BoxFuture;
-use outpost_proto::{id::NodeId, options::MethodDelivery, v1::Delivery};
+use outpost_proto::{id::NodeId, options::MethodDelivery};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -108,7 +108,7 @@ impl<'a> Dispatch<'a> {
         request: Request,
         first: Option<Box<Result<AttemptResponse, Status>>>,
     ) -> Result<AttemptResponse, Status> {
-        if self.method.delivery != Delivery::Once && self.arrival.hops == 0 {
+        if self.method.idempotent && self.arrival.hops == 0 {
             return Box::pin(self.respond_with_retries(request, first.map(|first| *first))).await;
         }
         let target = Guard::into_inner(self.slot.target());

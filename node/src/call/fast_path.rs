@@ -36,7 +36,6 @@ use outpost_proto::{
     cluster::v1::{MuxCall, mux_reply::Trailers},
     id::Epoch,
     options::MethodDelivery,
-    v1::Delivery,
 };
 use tokio::time::Instant;
 use tonic::{Code, Status, body::Body};
@@ -78,7 +77,7 @@ pub(crate) struct FastPath<'a> {
     link: &'a Arc<Link>,
     /// Number of hosts that the link was selected from.
     host_count: usize,
-    pub(super) delivery: Delivery,
+    pub(super) idempotent: bool,
     context: CallContext,
 }
 
@@ -118,7 +117,7 @@ impl<'a> FastPath<'a> {
                 epoch: hosts.epoch,
                 link,
                 host_count: hosts.count(),
-                delivery: method.delivery,
+                idempotent: method.idempotent,
                 context,
             }),
             HostChoice::Local(_) | HostChoice::Exhausted => None,

@@ -17,7 +17,7 @@ use arc_swap::Guard;
 use futures_util::FutureExt as _;
 use http::{HeaderMap, HeaderValue, header, uri::PathAndQuery};
 use http_body_util::Full;
-use outpost_proto::{options::MethodDelivery, shard::AsKey as _, v1::Delivery};
+use outpost_proto::{options::MethodDelivery, shard::AsKey as _};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status, body::Body};
 
@@ -266,7 +266,7 @@ impl IncomingCall {
 
     /// Returns `true` if this node retries the call when its response is lost. Only the originating node retries.
     fn may_retry(&self, method: MethodDelivery) -> bool {
-        method.delivery != Delivery::Once && self.arrival.hops == 0
+        method.idempotent && self.arrival.hops == 0
     }
 
     fn recorder(&mut self, path: &str, method: MethodDelivery) -> CallRecorder {

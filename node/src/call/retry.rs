@@ -17,7 +17,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::HeaderMap;
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
-use outpost_proto::{keys::metadata as keys, v1::Delivery};
+use outpost_proto::keys::metadata as keys;
 use tonic::{Code, Status, body::Body};
 
 use crate::{
@@ -77,12 +77,11 @@ pub(crate) struct AttemptCounter(u32);
 impl AttemptCounter {
     /// Records a failed attempt that may have been executed. Returns the delay before the next attempt, or `None` if
     /// the call must not be retried.
-    pub(crate) fn next_delay(&mut self, delivery: Delivery, budget: &RetryBudget) -> Option<Duration> {
+    pub(crate) fn next_delay(&mut self, idempotent: bool, budget: &RetryBudget) -> Option<Duration> {
         self.0 += 1;
-        let is_safe = delivery == Delivery::Idempotent;
         // Charge the budget even if this call isn't retryable.
         let is_within_budget = budget.failed();
-        if is_within_budget && is_safe && self.0 < MAX_ATTEMPTS { Some(RETRY.jittered(self.0)) } else { None }
+        if is_within_budget && idempotent && self.0 < MAX_ATTEMPTS { Some(RETRY.jittered(self.0)) } else { None }
     }
 }
 
@@ -163,8 +162,7 @@ mod tests {
     fn call_is_attempted_at_most_five_times_with_backoff() {
         let budget = RetryBudget::default();
         let mut attempts = AttemptCounter::default();
-        let delays: Vec<Duration> =
-            std::iter::from_fn(|| attempts.next_delay(Delivery::Idempotent, &budget)).take(20).collect();
+        let delays: Vec<Duration> = std::iter::from_fn(|| attempts.next_delay(true, &budget)).take(20).collect();
         assert_eq!(delays.len(), 4);
         for (delay, nominal) in delays.iter().zip([50, 100, 200, 400].map(Duration::from_millis)) {
             assert!((nominal.mul_f64(0.79)..nominal.mul_f64(1.21)).contains(delay), "{delays:?}");
@@ -173,8 +171,8 @@ mod tests {
 
     #[test]
     fn only_safe_calls_are_retried() {
-        assert!(AttemptCounter::default().next_delay(Delivery::Once, &RetryBudget::default()).is_none());
-        assert!(AttemptCounter::default().next_delay(Delivery::Idempotent, &RetryBudget::default()).is_some());
+        assert!(AttemptCounter::default().next_delay(false, &RetryBudget::default()).is_none());
+        assert!(AttemptCounter::default().next_delay(true, &RetryBudget::default()).is_some());
     }
 
     #[test]

@@ -21,7 +21,7 @@ use arc_swap::Guard;
 use bytes::Bytes;
 use futures_util::{TryFutureExt as _, future::BoxFuture};
 use http::uri::PathAndQuery;
-use outpost_proto::{id::ModuleName, shard::AsKey, v1::Delivery};
+use outpost_proto::{id::ModuleName, shard::AsKey};
 use prost::{DecodeError, Message};
 use tokio::time::Instant;
 use tonic::{
@@ -457,7 +457,7 @@ impl HandleCall<'_> {
         };
         let decoded = decode(body.slice(PREFIX..)).map_err(decode_error);
         let code = decoded.as_ref().map_or_else(Status::code, |()| Code::Ok);
-        self.slot.succeeded(&mut recorder, code, fast_path.delivery != Delivery::Once);
+        self.slot.succeeded(&mut recorder, code, fast_path.idempotent);
         self.outcome(code);
         decoded?;
         Ok(MetadataMap::from_headers(fields))

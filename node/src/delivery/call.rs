@@ -42,9 +42,9 @@ const MAX_TRACE_HEADER_LEN: usize = 512;
 /// generated number that identifies the method. Use [`untyped`](Call::untyped) to mix calls to different methods, or to
 /// name the type of a call.
 ///
-/// Pass a `Call` to [`Outbox::send`](crate::Outbox::send) or [`JobQueue::enqueue`](crate::JobQueue::enqueue), or turn
-/// it into a [`Reminder`](crate::Reminder) with [`after`](Call::after), [`at`](Call::at), [`every`](Call::every) or
-/// [`cron`](Call::cron).
+/// Pass a `Call` to [`Outbox::send`](crate::Outbox::send), [`JobQueue::enqueue`](crate::JobQueue::enqueue) or
+/// [`Entity::remind`](crate::Entity::remind). With any of them, [`after`](Call::after) or [`at`](Call::at) makes it run
+/// later. A reminder can also repeat, with [`every`](Call::every) or [`cron`](Call::cron).
 ///
 /// The current trace context is captured when the call is constructed, and is propagated when it is delivered.
 ///
@@ -53,7 +53,7 @@ const MAX_TRACE_HEADER_LEN: usize = 512;
 /// ```
 /// # use std::time::Duration;
 /// # use outpost_docs::v1::{Name, counter_server::CounterCall};
-/// let call = CounterCall::add(&Name { name: "ada".into() }).delay(Duration::from_secs(60));
+/// let call = CounterCall::add(&Name { name: "ada".into() }).after(Duration::from_secs(60));
 /// assert_eq!(call.method(), "/app.v1.Counter/Add");
 /// ```
 #[derive(Debug, Clone)]
@@ -152,7 +152,7 @@ impl<Req, Res, const METHOD: u32> Call<Req, Res, METHOD> {
     }
 
     /// Gives up on the call if it hasn't succeeded within `time` of being stored, or of the end of its
-    /// [delay](Call::delay).
+    /// [delay](Call::after).
     ///
     /// A running attempt is cancelled at the deadline. A call with a [reply method](Call::reply_to) then ends with
     /// `DEADLINE_EXCEEDED`. Any other call is dropped with a warning in the log.
@@ -165,15 +165,15 @@ impl<Req, Res, const METHOD: u32> Call<Req, Res, METHOD> {
 
     /// Delays the first attempt by `time`, counted from when the call is stored.
     ///
-    /// A delayed call is [unordered](Call::unordered), and cannot be cancelled. If you need that, use a
-    /// [reminder](crate::Entity::remind).
-    pub fn delay(mut self, time: Duration) -> Self {
+    /// A delayed one-way call or job is [unordered](Call::unordered). Only a [reminder](crate::Entity::remind) can be
+    /// cancelled.
+    pub fn after(mut self, time: Duration) -> Self {
         self.options.start = Some(Moment::After(time));
         self
     }
 
-    /// [Delays](Call::delay) the first attempt until `time`.
-    pub fn delay_until(mut self, time: SystemTime) -> Self {
+    /// [Delays](Call::after) the first attempt until `time`. If that is in the past, the call is due immediately.
+    pub fn at(mut self, time: SystemTime) -> Self {
         let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
         self.options.start = Some(Moment::At(Timestamp(0).saturating_add(since_epoch)));
         self

@@ -69,7 +69,7 @@ impl Module {
     ///
     /// - If a call with a [reply method](Call::reply_to) has no deadline, the entity is kept until that call has ended.
     /// - If calls have a [deadline](Call::within), those of the hook become unordered and wait until the last one has
-    ///   passed. Their own [delays](Call::delay) are counted from then.
+    ///   passed. Their own [delays](Call::after) are counted from then.
     ///
     /// Other delayed or unordered calls can be overtaken. Replies are dropped, so treat the outcome of a step as unknown.
     ///

@@ -43,7 +43,7 @@ const ENQUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// async fn sign_up(jobs: &JobQueue<CounterHandle>, name: Name) -> Result<(), tonic::Status> {
 ///     jobs.enqueue(CounterCall::add(&name)).await?;
-///     jobs.enqueue_unique(&name.name, CounterCall::add(&name).delay(Duration::from_secs(3600))).await?;
+///     jobs.enqueue_unique(&name.name, CounterCall::add(&name).after(Duration::from_secs(3600))).await?;
 ///     Ok(())
 /// }
 /// ```

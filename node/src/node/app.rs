@@ -11,7 +11,7 @@ use super::{
 use crate::{
     config::{ConfigSources, Configuration, Setting},
     machine::NetworkSwitch,
-    module::{Factory, Module, NodeFactoryInputs, NodeFunction, Program, ServiceSet, StartError},
+    module::{Factory, Module, NodeFactoryInputs, NodeFunction, Program, StartError},
     observe::interceptor::{Interceptor, Interceptors},
     store::database::StoreFaults,
 };
@@ -68,20 +68,7 @@ impl App {
         }
     }
 
-    /// Adds a module with default options.
-    ///
-    /// This is shorthand for calling [`App::add`] with [`Module::new`].
-    #[must_use]
-    pub fn module<F, P>(self, name: &str, factory: F) -> Self
-    where
-        F: Factory<P, Output: ServiceSet>,
-    {
-        self.add(Module::new(name, factory))
-    }
-
     /// Adds a module.
-    ///
-    /// Use this instead of [`App::module`] to set options on the [`Module`] first.
     #[must_use]
     #[expect(clippy::should_implement_trait, reason = "this is a builder method, and `app + module` would not chain")]
     pub fn add(mut self, module: Module) -> Self {

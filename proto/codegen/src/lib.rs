@@ -610,8 +610,8 @@ mod tests {
     }
 
     #[test]
-    fn unknown_delivery_error_has_its_position() {
-        let text = method_error("rpc Add(Ask) returns (Event) {\n  option (outpost.v1.delivery) = TWICE;\n}");
+    fn unknown_option_value_error_has_its_position() {
+        let text = method_error("rpc Add(Ask) returns (Event) {\n  option (outpost.v1.keyless) = TWICE;\n}");
         assert!(text.starts_with("DIR/shop/cart.proto:9:") && text.contains("TWICE"), "{text}");
     }
 

@@ -53,7 +53,7 @@ impl Dispatch<'_> {
                 AttemptOutcome::MayHaveRun => {
                     let fields = ended.as_ref().map_or_else(|it| it.metadata().as_ref(), |it| it.response.headers());
                     lost_hosts.note(fields, self.slot, self.path)?;
-                    attempts.next_delay(self.method.delivery, &self.slot.service.retries)
+                    attempts.next_delay(self.method.idempotent, &self.slot.service.retries)
                 }
             };
             match delay {

@@ -20,7 +20,6 @@ use hyper::rt::Executor as _;
 use outpost_proto::{
     id::{Epoch, ModuleName, NodeId},
     options::MethodDelivery,
-    v1::Delivery,
 };
 use tokio::{sync::oneshot, task::yield_now, time::timeout};
 use tonic::{Code, Request, Response, Status, body::Body};
@@ -50,6 +49,9 @@ use crate::{
     security::{Acceptor, NodeTls},
     server::{Frontend, IngressServer},
 };
+
+const IDEMPOTENT: bool = true;
+const ONCE: bool = false;
 
 const PATH: &str = "/test.Echo/Echo";
 /// Timeout for every wait in these tests.
@@ -105,13 +107,13 @@ fn module() -> ModuleName {
     ModuleName::parse("echo").unwrap()
 }
 
-fn slot(delivery: Delivery, target: SlotTarget) -> Arc<Slot> {
+fn slot(idempotent: bool, target: SlotTarget) -> Arc<Slot> {
     let mut info = ModuleInfo::plain(module());
     Arc::get_mut(&mut info).unwrap().inline_threshold = TIMEOUT;
     let slot = Slot::starting("test.Echo".to_owned(), info, Arc::default());
     slot.service
         .deliveries
-        .declare(PATH, MethodDelivery { delivery, unary: true, single_request: true, internal: false });
+        .declare(PATH, MethodDelivery { idempotent, unary: true, single_request: true, internal: false });
     slot.set(target);
     Arc::new(slot)
 }
@@ -130,11 +132,11 @@ struct Nodes {
 }
 
 impl Nodes {
-    async fn start(delivery: Delivery, limiter: Option<Arc<Limiter>>, executor: Option<Executor>) -> Self {
+    async fn start(idempotent: bool, limiter: Option<Arc<Limiter>>, executor: Option<Executor>) -> Self {
         let echo = Arc::new(Echo::default());
         let direct = Direct::new(Arc::new(())).with_encoded(Arc::<Echo>::clone(&echo), Default::default());
         let local = Local::new(Some(direct), Box::new(GeneralPath)).within(limiter, executor);
-        let host = slot(delivery, SlotTarget::Local(local));
+        let host = slot(idempotent, SlotTarget::Local(local));
         let front = Frontend::for_nodes(Arc::new(ServiceTable::new([Arc::clone(&host)]))).with_mux();
         let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await.unwrap();
         let acceptor = Acceptor::for_nodes(&NodeTls::default());
@@ -142,7 +144,7 @@ impl Nodes {
         let links = Links::new(NodeTls::default(), String::new());
         let link = links.to(&NodeId::parse("host").unwrap(), server.address);
         let caller =
-            slot(delivery, SlotTarget::HostSet(Arc::new(HostSet::new(Epoch(1), false, vec![link], 1, None, 0))));
+            slot(idempotent, SlotTarget::HostSet(Arc::new(HostSet::new(Epoch(1), false, vec![link], 1, None, 0))));
         let nodes = Self { caller, host, echo, _server: server, _links: links };
         // The first call takes the general path, because the fast path doesn't wait for the link to connect.
         nodes.call().await.expect("the host should serve the call on the fast path");
@@ -192,7 +194,7 @@ async fn wait_until_queued(limiter: &Limiter) {
 #[tokio::test]
 async fn call_waits_for_its_permit_on_the_fast_path() {
     let limiter = limiter(1);
-    let nodes = Nodes::start(Delivery::Once, Some(Arc::clone(&limiter)), None).await;
+    let nodes = Nodes::start(ONCE, Some(Arc::clone(&limiter)), None).await;
     let permit = limiter.try_acquire(QueueClaim::default()).unwrap();
     let (response, ()) = tokio::join!(nodes.call(), async {
         wait_until_queued(&limiter).await;
@@ -206,7 +208,7 @@ async fn call_waits_for_its_permit_on_the_fast_path() {
 #[tokio::test]
 async fn full_queue_rejects_fast_path_call() {
     let limiter = limiter(0);
-    let nodes = Nodes::start(Delivery::Once, Some(Arc::clone(&limiter)), None).await;
+    let nodes = Nodes::start(ONCE, Some(Arc::clone(&limiter)), None).await;
     let _permit = limiter.try_acquire(QueueClaim::default()).unwrap();
     assert_eq!(nodes.call().await.unwrap_err().code(), Code::ResourceExhausted);
     assert_eq!(nodes.runs(), 0);
@@ -216,7 +218,7 @@ async fn full_queue_rejects_fast_path_call() {
 #[tokio::test]
 async fn queued_call_falls_back_when_target_changes() {
     let limiter = limiter(1);
-    let nodes = Nodes::start(Delivery::Once, Some(Arc::clone(&limiter)), None).await;
+    let nodes = Nodes::start(ONCE, Some(Arc::clone(&limiter)), None).await;
     let _permit = limiter.try_acquire(QueueClaim::default()).unwrap();
     let (response, ()) = tokio::join!(nodes.call(), async {
         wait_until_queued(&limiter).await;
@@ -229,7 +231,7 @@ async fn queued_call_falls_back_when_target_changes() {
 #[tokio::test]
 async fn fast_path_call_runs_on_dedicated_module_threads() {
     let executor = Executor::new(Threads::for_module("own", 1).unwrap(), Threads::current());
-    let nodes = Nodes::start(Delivery::Once, None, Some(executor)).await;
+    let nodes = Nodes::start(ONCE, None, Some(executor)).await;
     let response = nodes.call().await.unwrap();
     assert!(response.contains("own"), "{response}");
     assert_eq!(nodes.fallbacks(), 0);
@@ -237,7 +239,7 @@ async fn fast_path_call_runs_on_dedicated_module_threads() {
 
 #[tokio::test]
 async fn large_call_uses_bulk_lane_once_connected() {
-    let nodes = Nodes::start(Delivery::Once, None, None).await;
+    let nodes = Nodes::start(ONCE, None, None).await;
     let text = "large".repeat(20_000);
     // Until the bulk lane is connected, the call uses a dedicated stream. This host doesn't buffer those messages, so
     // the call falls back and fails.
@@ -254,7 +256,7 @@ async fn large_call_uses_bulk_lane_once_connected() {
 
 #[tokio::test]
 async fn idempotent_method_takes_the_fast_path() {
-    let nodes = Nodes::start(Delivery::Idempotent, None, None).await;
+    let nodes = Nodes::start(IDEMPOTENT, None, None).await;
     nodes.call().await.unwrap();
     assert_eq!(nodes.fallbacks(), 0);
     assert_eq!(
@@ -265,20 +267,24 @@ async fn idempotent_method_takes_the_fast_path() {
 
 #[tokio::test]
 async fn lost_fast_path_response_is_retried_only_if_idempotent() {
-    for (delivery, runs) in [(Delivery::Idempotent, 2), (Delivery::Once, 1)] {
-        let nodes = Nodes::start(delivery, None, None).await;
+    for (idempotent, runs) in [(IDEMPOTENT, 2), (ONCE, 1)] {
+        let nodes = Nodes::start(idempotent, None, None).await;
         nodes.echo.cancellations.store(1, Ordering::SeqCst);
-        assert_eq!(nodes.call().await.is_ok(), runs == 2, "{delivery:?}");
-        assert_eq!(nodes.runs(), runs, "{delivery:?}");
+        assert_eq!(nodes.call().await.is_ok(), runs == 2, "idempotent: {idempotent}");
+        assert_eq!(nodes.runs(), runs, "idempotent: {idempotent}");
         nodes.echo.cancellations.store(1, Ordering::SeqCst);
-        assert_eq!(nodes.forward().await.windows(5).any(|text| text == b"hello"), runs == 2, "{delivery:?}");
-        assert_eq!(nodes.runs(), 2 * runs, "{delivery:?}");
+        assert_eq!(
+            nodes.forward().await.windows(5).any(|text| text == b"hello"),
+            runs == 2,
+            "idempotent: {idempotent}"
+        );
+        assert_eq!(nodes.runs(), 2 * runs, "idempotent: {idempotent}");
     }
 }
 
 #[tokio::test]
 async fn fast_path_attempt_counts_toward_attempt_limit() {
-    let nodes = Nodes::start(Delivery::Idempotent, None, None).await;
+    let nodes = Nodes::start(IDEMPOTENT, None, None).await;
     nodes.echo.cancellations.store(usize::MAX, Ordering::SeqCst);
     assert_eq!(nodes.call().await.unwrap_err().code(), Code::Unavailable);
     assert_eq!(nodes.runs(), 5);
@@ -291,10 +297,10 @@ struct LocalModule {
 }
 
 impl LocalModule {
-    fn new(delivery: Delivery) -> Self {
+    fn new(idempotent: bool) -> Self {
         let echo = Arc::new(Echo::default());
         let direct = Direct::new(Arc::new(())).with_encoded(Arc::<Echo>::clone(&echo), Default::default());
-        Self { slot: slot(delivery, SlotTarget::Local(Local::new(Some(direct), Box::new(GeneralPath)))), echo }
+        Self { slot: slot(idempotent, SlotTarget::Local(Local::new(Some(direct), Box::new(GeneralPath)))), echo }
     }
 
     /// Starts a call in a connection's task. Returns whether it completed inline, and the status code if it failed.
@@ -323,7 +329,7 @@ impl LocalModule {
 async fn call_runs_inline_only_if_small_ready_and_known_to_be_fast() {
     // Calls to a sharded module start in the connection's task, because the shard's location isn't known yet.
     for place in [StreamPlacement::Inline, StreamPlacement::WithConnection] {
-        let here = LocalModule::new(Delivery::Once);
+        let here = LocalModule::new(ONCE);
         let runs_inline =
             || initial_placement(&here.slot, PATH, here.slot.service.deliveries.of(PATH)) == StreamPlacement::Inline;
         assert!(!runs_inline());
@@ -339,8 +345,8 @@ async fn call_runs_inline_only_if_small_ready_and_known_to_be_fast() {
 #[tokio::test]
 async fn cancelled_local_call_is_retried_only_if_idempotent() {
     // Retries always take the general path.
-    for (delivery, code) in [(Delivery::Once, Code::Unavailable), (Delivery::Idempotent, FELL_BACK)] {
-        let here = LocalModule::new(delivery);
+    for (idempotent, code) in [(ONCE, Code::Unavailable), (IDEMPOTENT, FELL_BACK)] {
+        let here = LocalModule::new(idempotent);
         here.echo.cancellations.store(1, Ordering::SeqCst);
         assert_eq!(here.call(StreamPlacement::Inline, "hello").await.1, Some(code));
         assert_eq!(here.echo.runs.load(Ordering::SeqCst), 1);

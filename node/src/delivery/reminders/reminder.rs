@@ -1,6 +1,6 @@
 //! The [`Reminder`] type and its persisted representation.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use outpost_proto::{
@@ -15,7 +15,7 @@ use tonic::Status;
 use crate::{
     delivery::{
         attempt,
-        call::{Call, CallOptions},
+        call::{Call, CallOptions, Moment},
         cron::Cron,
     },
     host::deliveries::DeliverySelector,
@@ -28,8 +28,8 @@ pub(crate) const EXPIRY: &str = "outpost.expiry";
 
 /// A durable timer that calls one of an entity's own methods at a later time.
 ///
-/// Create a reminder from a [`Call`], as in `WalletCall::release(&request).after(delay)`, and schedule it with
-/// [`Entity::remind`](crate::Entity::remind). A plain `Call` converts into a reminder that is due immediately.
+/// Pass a [`Call`] to [`Entity::remind`](crate::Entity::remind), as in `WalletCall::release(&request).after(delay)`, to
+/// have it fire once. [`Call::every`] and [`Call::cron`] make it repeat.
 ///
 /// # Delivery guarantees
 ///
@@ -56,15 +56,7 @@ pub(crate) const EXPIRY: &str = "outpost.expiry";
 #[must_use]
 pub struct Reminder {
     call: Call,
-    due: Option<InitialDue>,
     recurrence: Option<Recurrence>,
-}
-
-/// When a reminder first fires, as either a delay or a Unix timestamp in milliseconds.
-#[derive(Debug, Clone, Copy)]
-enum InitialDue {
-    After(u64),
-    At(u64),
 }
 
 #[derive(Debug, Clone)]
@@ -75,7 +67,7 @@ enum Recurrence {
 
 impl<Req, Res, const METHOD: u32> From<Call<Req, Res, METHOD>> for Reminder {
     fn from(call: Call<Req, Res, METHOD>) -> Self {
-        Self { call: call.untyped(), due: None, recurrence: None }
+        Self { call: call.untyped(), recurrence: None }
     }
 }
 
@@ -87,50 +79,31 @@ impl Call {
 }
 
 impl<Req, Res, const METHOD: u32> Call<Req, Res, METHOD> {
-    /// Converts this call into a reminder that fires once after `delay`.
-    ///
-    /// The delay is measured from the time the method that schedules the reminder returns.
-    pub fn after(self, delay: Duration) -> Reminder {
-        Reminder { due: Some(InitialDue::After(millis(delay))), ..self.into() }
-    }
-
-    /// Converts this call into a reminder that fires once at `time`.
-    ///
-    /// If `time` is in the past, the reminder fires as soon as possible.
-    pub fn at(self, time: SystemTime) -> Reminder {
-        Reminder { due: Some(InitialDue::At(time.duration_since(UNIX_EPOCH).map_or(0, millis))), ..self.into() }
-    }
-
     /// Converts this call into a reminder that fires every `period`.
     ///
-    /// See [`Reminder::every`] for details.
+    /// The reminder first fires after one period, unless a start time was set with [`Call::after`] or [`Call::at`]. If
+    /// several periods are missed during an outage, it fires only once to catch up and then continues on its original
+    /// schedule.
     pub fn every(self, period: Duration) -> Reminder {
-        Reminder::from(self).every(period)
+        Reminder { recurrence: Some(Recurrence::Every(period)), ..self.into() }
     }
 
     /// Converts this call into a reminder that fires on a cron schedule.
     ///
-    /// If several occurrences are missed during an outage, the reminder fires only once to catch up.
+    /// If a start time was set with [`Call::after`] or [`Call::at`], the reminder first fires then. If several
+    /// occurrences are missed during an outage, it fires only once to catch up.
     pub fn cron(self, cron: &Cron) -> Reminder {
         Reminder { recurrence: Some(Recurrence::Cron(cron.to_string())), ..self.into() }
     }
 }
 
 impl Reminder {
-    /// Makes the reminder repeat every `period`.
-    ///
-    /// The reminder first fires after one period, unless a start time was set with [`Call::after`] or [`Call::at`]. If
-    /// several periods are missed during an outage, it fires only once to catch up and then continues on its original
-    /// schedule.
-    pub fn every(self, period: Duration) -> Self {
-        Self { recurrence: Some(Recurrence::Every(period)), ..self }
-    }
-
     pub(crate) fn into_saved(self, name: &str, entity: &Key) -> Result<SavedReminder, Status> {
-        let Call { method, key, request, trace, options, .. } = self.call;
+        let Call { method, key, request, trace, mut options, .. } = self.call;
+        let start = options.start.take();
         if options != CallOptions::default() {
             return Err(Status::internal(format!(
-                "invalid reminder `{name}`: `reply_to`, `within`, `delay` and `unordered` only apply to one-way calls"
+                "invalid reminder `{name}`: `reply_to`, `within` and `unordered` only apply to one-way calls"
             )));
         }
         if key.as_ref() != Some(entity) {
@@ -150,9 +123,14 @@ impl Reminder {
                 return Err(Status::internal(format!("invalid reminder `{name}`: the period must be at least 1 ms")));
             }
         }
-        let due = self.due.unwrap_or(InitialDue::After(saved.every_ms));
-        let (InitialDue::After(due_ms) | InitialDue::At(due_ms)) = due;
-        Ok(SavedReminder { due_ms, is_delay: matches!(due, InitialDue::After(_)), ..saved })
+        let (due_ms, is_delay) = match start {
+            None => (saved.every_ms, true),
+            // For a cron schedule, a delay of zero stands for its next occurrence.
+            Some(Moment::After(delay)) if !saved.cron.is_empty() => (millis(delay).max(1), true),
+            Some(Moment::After(delay)) => (millis(delay), true),
+            Some(Moment::At(time)) => (time.0, false),
+        };
+        Ok(SavedReminder { due_ms, is_delay, ..saved })
     }
 }
 
@@ -221,8 +199,10 @@ impl SavedReminder {
     pub(crate) fn resolve_delay(&mut self, now: impl FnOnce() -> Timestamp) {
         if std::mem::take(&mut self.is_delay) {
             let now = now();
-            self.due_ms =
-                self.next_cron_occurrence(now).unwrap_or(now.saturating_add(Duration::from_millis(self.due_ms))).0;
+            self.due_ms = match self.next_cron_occurrence(now) {
+                Some(next) if self.due_ms == 0 => next.0,
+                _ => now.saturating_add(Duration::from_millis(self.due_ms)).0,
+            };
         }
     }
 

@@ -99,7 +99,7 @@ pub(crate) fn with_delete_hook(module: Module) -> Module {
         let receipt = script("receipts", &[Op::Push(card.key().to_string())]);
         methods.outbox.send(card, CardsCall::edit(&receipt))?;
         if card.note == "twice" {
-            methods.outbox.send(card, CardsCall::edit(&receipt).delay(Duration::from_secs(3600)))?;
+            methods.outbox.send(card, CardsCall::edit(&receipt).after(Duration::from_secs(3600)))?;
         }
         for (_, text) in LINES.query(card).await?.items {
             if text.starts_with("refund") {
@@ -296,7 +296,7 @@ impl CardMethods {
             Op::Send(other, operations) => self.outbox.send(card, CardsCall::edit(&script(&other, &operations)))?,
             Op::SendLater(other, operations) => {
                 let hour = Duration::from_secs(3600);
-                self.outbox.send(card, CardsCall::edit(&script(&other, &operations)).delay(hour).within(hour))?;
+                self.outbox.send(card, CardsCall::edit(&script(&other, &operations)).after(hour).within(hour))?;
             }
             Op::Step(other, operations) => {
                 let call = CardsCall::edit_once(&script(&other, &operations));

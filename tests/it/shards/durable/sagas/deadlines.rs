@@ -117,7 +117,7 @@ async fn advancing_the_clock_expires_deadlines() {
         ProviderCall::mail(&task("throttled")),
         ProviderCall::notify(&task("backoff")),
         ProviderCall::charge(&task("deferred")),
-        ProviderCall::charge(&task("delayed")).delay(50 * MINUTE),
+        ProviderCall::charge(&task("delayed")).after(50 * MINUTE),
     ];
     steps.send("ada", calls.map(|call| replied(call.within(HOUR)))).await;
     steps.cluster.advance(55 * MINUTE).await;

@@ -18,7 +18,7 @@ async fn enqueued_call_survives_a_crash(engine: Engine) {
     let response = visit(&steps, "n1", "/mail/welcome").await;
     assert!(response.contains("enqueued"), "{response}");
     let jobs = steps.rig.job_queue("n1").await;
-    jobs.enqueue(LedgerCall::apply(&task_in("later", "delayed")).delay(HOUR)).await.unwrap();
+    jobs.enqueue(LedgerCall::apply(&task_in("later", "delayed")).after(HOUR)).await.unwrap();
     jobs.enqueue(ProviderCall::mail(&task("expired")).within(MINUTE)).await.unwrap();
     assert!(jobs.enqueue_unique("id", LedgerCall::apply(&task_in("account", "unique"))).await.unwrap());
     let enqueues = (0..50).map(|number| jobs.enqueue(LedgerCall::apply(&task_in("account", &number.to_string()))));
@@ -41,7 +41,7 @@ async fn unique_id_is_in_use_while_its_call_is_pending(engine: Engine) {
     let setup = engine.nodes(2).set("store.dedupe_ttl", "2s").set("delivery.max_attempts", "1");
     let steps = Steps::start(setup, ENQUEUING).await;
     let queues = [steps.rig.job_queue("n1").await, steps.rig.job_queue("n2").await];
-    let call = ProviderCall::mail(&task("delayed")).delay(7 * DAY);
+    let call = ProviderCall::mail(&task("delayed")).after(7 * DAY);
     let results = join_all((0..40).map(|number| queues[number % 2].enqueue_unique("delayed", call.clone()))).await;
     assert_eq!(results.into_iter().map(Result::unwrap).filter(|is_stored| *is_stored).count(), 1);
     let jobs = &queues[0];
@@ -91,9 +91,9 @@ async fn deleting_a_prefix_deletes_the_calls_with_matching_ids() {
     let steps = Steps::start(with_store(1), ENQUEUING).await;
     let jobs = steps.rig.job_queue("n1").await;
     for id in ["acme/report", "acme2/report"] {
-        assert!(jobs.enqueue_unique(id, ProviderCall::mail(&task(id)).delay(HOUR)).await.unwrap());
+        assert!(jobs.enqueue_unique(id, ProviderCall::mail(&task(id)).after(HOUR)).await.unwrap());
     }
-    jobs.enqueue(ProviderCall::mail(&task("anonymous")).delay(HOUR)).await.unwrap();
+    jobs.enqueue(ProviderCall::mail(&task("anonymous")).after(HOUR)).await.unwrap();
     steps.cluster.delete_prefix("acme/").await;
     refused(jobs.enqueue_unique("acme/new", ProviderCall::mail(&task("acme/new"))).await, Code::NotFound, "deleted");
     steps.cluster.advance(HOUR).await;

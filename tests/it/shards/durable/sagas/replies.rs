@@ -263,7 +263,7 @@ async fn reply_reaches_only_the_entity_that_sent_the_call() {
 
     let own = SenderCall::send(&Plan { key: REMINDING.to_owned(), ..Plan::default() }).typed::<Task, Receipt, 0>();
     steps.send(REMINDING, [own.clone()]).await;
-    for call in [replied(own.clone()), own.clone().within(HOUR), own.clone().delay(HOUR), own.unordered()] {
+    for call in [replied(own.clone()), own.clone().within(HOUR), own.unordered()] {
         let status = steps.try_send(REMINDING, [call]).await.unwrap_err();
         assert!(status.message().contains("reminder"), "{status}");
     }

@@ -103,7 +103,7 @@ async fn operator_can_skip_the_wait_for_a_retry(engine: Engine) {
         replied(ProviderCall::charge(&task("backoff"))).unordered(),
         ProviderCall::charge(&task("deferred")).unordered(),
         ProviderCall::mail(&task("dead")).unordered(),
-        ProviderCall::charge(&task("delayed")).delay(DAY),
+        ProviderCall::charge(&task("delayed")).after(DAY),
     ];
     steps.send("ada", calls).await;
     steps.cluster.wait_idle().await;

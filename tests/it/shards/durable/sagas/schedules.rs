@@ -8,9 +8,9 @@ async fn delay_survives_a_move_and_is_not_lag(engine: Engine) {
     let steps = Steps::start(engine.nodes(2), Program::PLAIN).await;
     let now = steps.cluster.now();
     let calls = [
-        LedgerCall::apply(&task_in("account", "tomorrow")).delay_until(now + DAY),
-        LedgerCall::apply(&task_in("account", "later")).delay(HOUR),
-        LedgerCall::apply(&task_in("account", "never")).delay(Duration::MAX),
+        LedgerCall::apply(&task_in("account", "tomorrow")).at(now + DAY),
+        LedgerCall::apply(&task_in("account", "later")).after(HOUR),
+        LedgerCall::apply(&task_in("account", "never")).after(Duration::MAX),
         LedgerCall::apply(&task_in("account", "now")),
     ];
     steps.send("ada", calls).await;
@@ -23,7 +23,7 @@ async fn delay_survives_a_move_and_is_not_lag(engine: Engine) {
         steps.cluster.move_module("sender", node).await;
         steps.cluster.wait_idle().await;
     }
-    steps.send("ada", [LedgerCall::apply(&task_in("account", "overdue")).delay_until(now - DAY).within(HOUR)]).await;
+    steps.send("ada", [LedgerCall::apply(&task_in("account", "overdue")).at(now - DAY).within(HOUR)]).await;
     steps.cluster.advance(10 * MINUTE).await;
     assert_eq!(steps.applied("account").await, ["now", "overdue", "later"]);
     steps.cluster.advance(23 * HOUR).await;
