@@ -11,8 +11,11 @@ jobs:
   ci:
     uses: ./.github/workflows/ci.yml
 
+  slow:
+    uses: ./.github/workflows/slow.yml
+
   cli:
-    needs: ci
+    needs: [ci, slow]
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]

@@ -1,9 +1,14 @@
-name: nightly
+name: slow
 
 on:
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
+    inputs:
+      suites:
+        description: Names from `.ci/slow --list`, separated by spaces. Leave empty to run all suites.
+        type: string
+  workflow_call:
 
 permissions:
   contents: read
@@ -17,11 +22,13 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      # Includes the suites that otherwise only run on request, such as `advisories`.
       - id: list
         shell: bash
+        env:
+          REQUESTED: ${{ github.event.inputs.suites }}
         run: |
-          suites=$(.ci/slow --list | cut -d' ' -f1 | jq -Rnc '[inputs]')
+          names=${REQUESTED:-$(.ci/slow --list | cut -d' ' -f1)}
+          suites=$(jq -nc --arg names "$names" '[$names | scan("[a-z-]+")]')
           echo "suites=$suites" >>"$GITHUB_OUTPUT"
 
   slow:
