@@ -41,7 +41,6 @@ mod state;
 mod status;
 mod supervision;
 mod testkit;
-mod tidy;
 mod traces;
 mod trust;
 mod versions;

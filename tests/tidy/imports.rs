@@ -19,24 +19,13 @@ const MAX_STEPS: usize = 8;
 /// The files of a crate.
 pub(super) struct Crate(BTreeMap<Segments, File>);
 
-/// A reference from one file to an item defined in the crate.
-pub(super) struct Import<'a> {
-    pub(super) from: &'a Segments,
-    /// The file that defines the name.
-    pub(super) to: Segments,
-    /// The path as written in the source.
-    pub(super) path: &'a Segments,
-    /// Whether the file only re-exports the item without using it.
-    is_re_export: bool,
-}
-
 #[derive(Default)]
 struct File {
     defined: BTreeSet<String>,
     imported: BTreeMap<String, Segments>,
     globs: Vec<Segments>,
+    /// The paths that the file refers to, apart from those that it only re-exports.
     used: BTreeSet<Segments>,
-    re_exported: BTreeSet<Segments>,
     /// Number of inline modules enclosing the item that is being visited.
     depth: usize,
 }
@@ -68,23 +57,11 @@ impl Crate {
         self.0.insert(module, file);
     }
 
-    /// Returns all references to items defined in this crate.
-    pub(super) fn imports(&self) -> Vec<Import<'_>> {
-        let mut imports = Vec::new();
-        for (from, file) in &self.0 {
-            for path in file.used.union(&file.re_exported) {
-                let is_re_export = !file.used.contains(path);
-                imports.extend(self.resolve(from, path, MAX_STEPS).map(|to| Import { from, to, path, is_re_export }));
-            }
-        }
-        imports
-    }
-
     /// Returns the strongly connected components of the import graph that contain more than one file.
     pub(super) fn cycles(&self) -> BTreeSet<BTreeSet<Segments>> {
         let mut uses: BTreeMap<&Segments, BTreeSet<Segments>> = BTreeMap::new();
-        for import in self.imports().into_iter().filter(|import| !import.is_re_export) {
-            uses.entry(import.from).or_default().insert(import.to);
+        for (from, file) in &self.0 {
+            uses.insert(from, file.used.iter().filter_map(|path| self.resolve(from, path, MAX_STEPS)).collect());
         }
         let reached_from = |first: &Segments| {
             let mut reached = BTreeSet::from([first.clone()]);
@@ -145,8 +122,9 @@ impl File {
         if let Some(alias) = alias.or_else(|| path.last().cloned()) {
             self.imported.entry(alias).or_insert_with(|| path.clone());
         }
-        let paths = if is_public { &mut self.re_exported } else { &mut self.used };
-        paths.insert(path);
+        if !is_public {
+            self.used.insert(path);
+        }
     }
 
     /// Rewrites a path from inside an inline module so that it is relative to the file.

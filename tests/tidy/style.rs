@@ -146,11 +146,15 @@ fn only_transition_tables_are_long_functions() {
 
 #[test]
 fn type_names_are_unique_within_a_layer() {
+    /// Crates in which each top-level module is a layer. Any other crate is a single layer.
+    const LAYERED_CRATES: [&str; 5] = ["core", "call", "module", "entity", "server"];
     let mut places: BTreeMap<(String, String), Vec<String>> = BTreeMap::new();
     // `disabled.rs` files contain stubs that mirror the types of a disabled feature.
     for file in files(&[".rs"]).into_iter().filter(|file| !file.contains("/tests") && !file.ends_with("/disabled.rs")) {
         let layer = match file.split(['/', '.']).collect::<Vec<_>>()[..] {
-            ["node", "src", layer, ..] | [layer @ ("placement" | "json"), "src", ..] => layer,
+            ["node", "src", layer, ..] | [layer @ ("placement" | "json"), "src", ..] => layer.to_owned(),
+            ["node", "crates", name, "src", layer, ..] if LAYERED_CRATES.contains(&name) => format!("{name}/{layer}"),
+            ["node", "crates", name, "src", ..] => format!("crates/{name}"),
             _ => continue,
         };
         for item in syn::parse_file(&read(&file)).unwrap().items {
@@ -163,7 +167,7 @@ fn type_names_are_unique_within_a_layer() {
             };
             // A type can have `cfg`-specific definitions for the simulation or for other platforms.
             if !attributes.iter().any(|attribute| attribute.path().is_ident("cfg")) {
-                places.entry((layer.to_owned(), name.to_string())).or_default().push(file.clone());
+                places.entry((layer.clone(), name.to_string())).or_default().push(file.clone());
             }
         }
     }
