@@ -45,19 +45,11 @@ conda_tool() {
   mkdir -p "$tools/bin" && ln -sf "$tools/conda/$1/bin/$1" "$tools/bin"
 }
 
-# Network fault tests need root, ip and iptables. Without them, the tests report that they were skipped.
-network_tools() {
-  if [ "$(id -u)" = 0 ] && system_tool ip iproute2 && system_tool iptables iptables; then
-    export TEST_NETWORK=${TEST_NETWORK:-required}
-  else
-    skip "network fault tests" "requires root, ip and iptables"
-  fi
-}
+# network_tools: installs what the network fault tests need. Fails if that is not possible.
+network_tools() { [ "$(id -u)" = 0 ] && system_tool ip iproute2 && system_tool iptables iptables; }
 
-# Store tests start their own PostgreSQL and PgBouncer. Without them, the tests report that they were skipped.
+# database_tools: installs PostgreSQL and PgBouncer, which the tests start themselves. Fails if that is not possible.
 database_tools() {
   PATH=$PATH:$(printf '%s:' /usr/lib/postgresql/*/bin)/usr/sbin
-  if ! { system_tool initdb postgresql && system_tool pgbouncer pgbouncer; }; then
-    skip "PostgreSQL tests" "requires the PostgreSQL server and PgBouncer"
-  fi
+  system_tool initdb postgresql && system_tool pgbouncer pgbouncer
 }

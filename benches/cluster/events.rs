@@ -36,7 +36,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
     report.section("events", "events and one-way calls");
     let dir = tempfile::tempdir().expect("failed to create temporary directory");
     runtime(2).block_on(async {
-        let server = Postgres::with("").await.expect("failed to start PostgreSQL");
+        let server = Postgres::with("").await;
         for engine in [Engine::Sqlite(dir.path()), Engine::Postgres(&server)] {
             let mut rows = writes(&engine, plan).await;
             rows.push(latency(&engine).await);

@@ -57,7 +57,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
     report.section("store", "durable entities");
     let dir = tempfile::tempdir().expect("failed to create temporary directory");
     runtime(2).block_on(async {
-        let server = Postgres::with("").await.expect("failed to start PostgreSQL");
+        let server = Postgres::with("").await;
         let engines = [Engine::Sqlite(dir.path()), Engine::Postgres(&server)];
         for engine in &engines {
             writes(engine, plan, report).await;

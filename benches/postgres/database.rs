@@ -16,13 +16,13 @@ pub(crate) struct Database {
 
 impl Database {
     pub(crate) async fn start() -> Self {
-        let server = Postgres::with("").await.expect("failed to start PostgreSQL");
+        let server = Postgres::with("").await;
         Self { proxy: DelayProxy::start(server.port), server, connections: JoinSet::new() }
     }
 
     /// Returns the URL for connecting through the proxy.
     pub(crate) fn url(&self) -> String {
-        Postgres::url_at(self.proxy.port)
+        self.server.url_at(self.proxy.port)
     }
 
     /// Opens a connection that bypasses the proxy.
@@ -31,7 +31,7 @@ impl Database {
     }
 
     async fn connect_to(&mut self, port: u16) -> Client {
-        let url = Postgres::url_at(port);
+        let url = self.server.url_at(port);
         let (client, connection) = tokio_postgres::connect(&url, NoTls).await.expect("failed to connect to PostgreSQL");
         self.connections.spawn(connection);
         client

@@ -10,6 +10,6 @@
 #   MOVES=50 MINUTES=1 tests/e2e/faults.sh    # Shorten some of the tests
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-export TEST_NETWORK=required TEST_KEEP=1 RUST_BACKTRACE=1
+export TEST_KEEP=1 RUST_BACKTRACE=1
 
 exec cargo nextest run --release --test it --run-ignored only --no-capture --no-fail-fast "${@:-::long::}"

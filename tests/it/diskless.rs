@@ -58,7 +58,7 @@ async fn run_job(deployment: &Deployment, number: usize, database: &Postgres) {
 
 #[tokio::test]
 async fn cluster_that_was_stopped_restarts_at_once_with_its_durable_state() {
-    let Some(database) = Postgres::start().await else { return };
+    let database = Postgres::database().await;
     let mut deployment = Deployment::new(&database.url());
     let first = deployment.start(2).await;
     deployment.add(first[0], "ada", 7).await.unwrap();
@@ -90,7 +90,7 @@ async fn cluster_that_was_stopped_restarts_at_once_with_its_durable_state() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn frozen_cluster_changes_nothing_and_joins_its_successor() {
-    let Some(database) = Postgres::start().await else { return };
+    let database = Postgres::database().await;
     let mut deployment = Deployment::new(&database.url());
     deployment.set(LEASE_DURATION, "3s");
     let old = deployment.start(1).await;
@@ -114,7 +114,7 @@ async fn frozen_cluster_changes_nothing_and_joins_its_successor() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn cluster_with_a_short_lease_survives_the_crash_of_its_leader() {
-    let Some(database) = Postgres::start().await else { return };
+    let database = Postgres::database().await;
     let mut deployment = Deployment::new(&database.url());
     deployment.set(LEASE_DURATION, "2s");
     let leader = deployment.start(1).await;
@@ -134,7 +134,7 @@ async fn cluster_with_a_short_lease_survives_the_crash_of_its_leader() {
 
 #[tokio::test]
 async fn node_with_wrong_secret_or_name_does_not_write_to_the_database() {
-    let Some(database) = Postgres::start().await else { return };
+    let database = Postgres::database().await;
     let mut deployment = Deployment::new(&database.url());
     let first = deployment.start(1).await;
     deployment.add(first[0], "ada", 7).await.unwrap();
@@ -163,7 +163,7 @@ async fn node_with_wrong_secret_or_name_does_not_write_to_the_database() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn new_container_takes_over_without_a_network_and_the_old_one_returns_if_it_fails() {
-    let Some(database) = Postgres::start().await else { return };
+    let database = Postgres::database().await;
     let mut deployment = Deployment::new(&database.url());
     deployment.set(LEASE_DURATION, "3s");
     // Nothing listens at this address.
@@ -198,7 +198,7 @@ async fn new_container_takes_over_without_a_network_and_the_old_one_returns_if_i
 #[tokio::test]
 #[ignore = "slow"]
 async fn node_with_the_name_of_a_running_one_is_refused() {
-    let Some(database) = Postgres::start().await else { return };
+    let database = Postgres::database().await;
     let mut deployment = Deployment::new(&database.url());
     deployment.set(LEASE_DURATION, "4s");
     let other = deployment.start(1).await[0];
@@ -219,7 +219,7 @@ async fn node_with_the_name_of_a_running_one_is_refused() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn rollout_scaling_and_secret_rotation_fail_no_calls() {
-    let Some(database) = Postgres::start().await else { return };
+    let database = Postgres::database().await;
     let mut deployment = Deployment::new(&database.url());
     deployment.set("OUTPOST_INGRESS__STOP_DELAY", "1s");
     let mut running = deployment.start(1).await;
@@ -258,9 +258,9 @@ async fn rollout_scaling_and_secret_rotation_fail_no_calls() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn replacing_all_nodes_at_once_loses_nothing() {
-    let Some(database) = Postgres::start().await else { return };
-    let Some((_bouncer, port)) = database.bouncer().await else { return };
-    let mut deployment = Deployment::new(&Postgres::url_at(port));
+    let database = Postgres::start().await;
+    let (_bouncer, port) = database.bouncer().await;
+    let mut deployment = Deployment::new(&database.url_at(port));
     deployment.set(LEASE_DURATION, "2s");
     let rounds = crate::histories::scaled(6, 100);
     let mut running = deployment.start(3).await;
@@ -289,7 +289,7 @@ async fn replacing_all_nodes_at_once_loses_nothing() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn survivor_replaces_a_cluster_that_has_lost_its_only_voter() {
-    let Some(database) = Postgres::start().await else { return };
+    let database = Postgres::database().await;
     let mut deployment = Deployment::new(&database.url());
     let voter = deployment.start(1).await;
     let survivor = deployment.start(1).await;
@@ -311,7 +311,7 @@ async fn survivor_replaces_a_cluster_that_has_lost_its_only_voter() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn unresponsive_node_is_removed_and_comes_back_as_a_new_member() {
-    let Some(database) = Postgres::start().await else { return };
+    let database = Postgres::database().await;
     let mut deployment = Deployment::new(&database.url());
     deployment.set(LEASE_DURATION, "4s");
     let running = deployment.start(3).await;
@@ -329,8 +329,8 @@ async fn unresponsive_node_is_removed_and_comes_back_as_a_new_member() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn isolated_node_is_unready_until_it_reaches_the_cluster_again() {
-    let Some(network) = Network::of(0) else { return };
-    let Some(database) = Postgres::start().await else { return };
+    let network = Network::of(0);
+    let database = Postgres::start().await;
     let mut deployment = Deployment::new(&database.url());
     deployment.set(LEASE_DURATION, "4s");
     let voter = deployment.start(1).await[0];
@@ -347,7 +347,7 @@ async fn isolated_node_is_unready_until_it_reaches_the_cluster_again() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn pool_nodes_do_not_vote_while_there_are_other_nodes() {
-    let Some(database) = Postgres::start().await else { return };
+    let database = Postgres::database().await;
     let mut deployment = Deployment::new(&database.url());
     let mut regular = deployment.start(1).await;
     deployment.set("OUTPOST_NODE__LABELS", r#"{ outpost-only = "office" }"#);
@@ -365,7 +365,7 @@ async fn pool_nodes_do_not_vote_while_there_are_other_nodes() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn cluster_without_its_database_is_not_replaced_and_only_stops_what_depends_on_it() {
-    let Some(database) = Postgres::start().await else { return };
+    let database = Postgres::start().await;
     let mut deployment = Deployment::new(&database.url());
     deployment.set(LEASE_DURATION, "4s");
     deployment.set("OUTPOST_STORE__TIMEOUT", "1s");
@@ -413,7 +413,7 @@ async fn cluster_without_its_database_is_not_replaced_and_only_stops_what_depend
 #[tokio::test]
 #[ignore = "slow"]
 async fn running_cluster_repairs_a_record_that_the_database_has_rolled_back() {
-    let Some(mut database) = Postgres::start().await else { return };
+    let mut database = Postgres::start().await;
     let mut deployment = Deployment::new(&database.url());
     let first = deployment.start(1).await;
     deployment.add(first[0], "ada", 7).await.unwrap();

@@ -8,9 +8,9 @@ use std::{
 
 use outpost_testkit::within;
 use outpost_tests::{
+    lacks,
     nameserver::{NAME, NameServer},
     processes::{Fleet, START},
-    skipped,
 };
 use tokio::{net::UdpSocket, task::JoinSet};
 
@@ -33,16 +33,9 @@ fn pod(number: u8) -> IpAddr {
 }
 
 impl Pods {
-    /// Creates `count` pods. Prints the reason and returns `None` if the test has to be skipped.
-    async fn of(count: u8) -> Option<Self> {
-        let skipped = |problem: &str| skipped("root, to listen on port 53 and to mount", problem);
-        let server = match NameServer::start().await {
-            Ok(server) => server,
-            Err(error) => {
-                skipped(&error.to_string());
-                return None;
-            }
-        };
+    /// Creates `count` pods.
+    async fn of(count: u8) -> Self {
+        let server = NameServer::start().await.unwrap_or_else(|error| lacks("port 53", &error.to_string()));
         let places = (1..=count).map(|number| (pod(number), PORTS)).collect();
         let seeds = format!(r#"cluster.seeds=["{NAME}:{}"]"#, PORTS[2]);
         let mut fleet = Fleet::at(FLEET, places, &[&seeds, LOG_FILTER]);
@@ -56,19 +49,18 @@ impl Pods {
             Err(error) => Some(format!("`{}`: {error}", wrapper[0])),
         };
         if let Some(problem) = problem {
-            skipped(&problem);
-            return None;
+            lacks("a mount namespace", &problem);
         }
         for index in 0..count.into() {
             fleet.node_mut(index).wrapper.clone_from(&wrapper);
         }
-        Some(Self { server, fleet })
+        Self { server, fleet }
     }
 }
 
 #[tokio::test]
 async fn pods_are_discovered_through_dns() {
-    let Some(Pods { server, mut fleet }) = Pods::of(4).await else { return };
+    let Pods { server, mut fleet } = Pods::of(4).await;
     // The Service exists before any of its pods.
     fleet.start(0);
     server.wait_for_nxdomain().await;
@@ -100,7 +92,7 @@ async fn pods_are_discovered_through_dns() {
 /// The addresses do not fit in one datagram, so the resolver falls back to TCP.
 #[tokio::test]
 async fn large_dns_response_falls_back_to_tcp() {
-    let Some(Pods { server, mut fleet }) = Pods::of(1).await else { return };
+    let Pods { server, mut fleet } = Pods::of(1).await;
     // Seeds are contacted in random order, so listen on all of them.
     let mut greetings = JoinSet::new();
     for last in 10..=90 {

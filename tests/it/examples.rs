@@ -137,8 +137,8 @@ impl BookingLog {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ledger_moves_without_lost_entry_or_failed_call() {
-    let Some(database) = Postgres::start().await else { return };
+async fn ledger_moves_without_lost_entry_or_failed_call_on_postgres() {
+    let database = Postgres::database().await;
     let cluster = ledgers(&database).await;
     cluster.host_of("ledger").await;
     let bookings = Bookings::start(&cluster, &cluster.node_names());
@@ -153,8 +153,8 @@ async fn ledger_moves_without_lost_entry_or_failed_call() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn crash_loses_no_acknowledged_ledger_entry() {
-    let Some(database) = Postgres::start().await else { return };
+async fn crash_loses_no_acknowledged_ledger_entry_on_postgres() {
+    let database = Postgres::database().await;
     let mut cluster = ledgers(&database).await;
     let home = cluster.host_of("ledger").await;
     let others: Vec<String> = cluster.node_names().into_iter().filter(|name| *name != home).collect();
@@ -183,8 +183,8 @@ async fn ledger_store(database: &Postgres) -> LedgerStore {
 }
 
 #[tokio::test]
-async fn ledger_books_an_id_once_and_only_for_its_owner() {
-    let Some(database) = Postgres::start().await else { return };
+async fn ledger_books_an_id_once_and_only_for_its_owner_on_postgres() {
+    let database = Postgres::database().await;
     let store = ledger_store(&database).await;
     let early = store.post(&fence(4), &entry("1", 10)).await;
     assert!(matches!(early, Err(StoreError::Fenced(FenceError::Behind { ours: 4, .. }))), "{early:?}");
@@ -206,9 +206,9 @@ async fn ledger_books_an_id_once_and_only_for_its_owner() {
 
 /// Several owners write concurrently, each assuming that it is the only one.
 #[tokio::test]
-async fn racing_ledger_owners_lose_no_acknowledged_entry() {
+async fn racing_ledger_owners_lose_no_acknowledged_entry_on_postgres() {
     const OWNERS: u64 = 6;
-    let Some(database) = Postgres::start().await else { return };
+    let database = Postgres::database().await;
     let store = ledger_store(&database).await;
     let own = async |epoch: u64| {
         // Each owner starts once its predecessor is writing. Raising the fence terminates the previous owner's session,

@@ -538,7 +538,7 @@ mod networks {
     #[tokio::test]
     #[ignore = "slow"]
     async fn a_minority_stops_serving_before_the_majority_begins() {
-        let Some(network) = Network::of(3) else { return };
+        let network = Network::of(3);
         let mut fleet = network.fleet(FLEET, &[SHORT_LEASE]);
         fleet.start_all().await;
         let lost = leader(&fleet, 0).await;
@@ -581,7 +581,7 @@ mod networks {
     #[tokio::test]
     #[ignore = "slow"]
     async fn calls_and_moves_continue_without_gossip() {
-        let Some(network) = Network::of(3) else { return };
+        let network = Network::of(3);
         let mut fleet = network.fleet(FLEET, &[SHORT_LEASE]);
         fleet.start_all().await;
         let load = load(&fleet, &[0, 1, 2], Duration::from_secs(5));
@@ -605,7 +605,7 @@ mod networks {
     #[tokio::test]
     #[ignore = "slow"]
     async fn host_reachable_only_by_gossip_receives_no_calls() {
-        let Some(network) = Network::of(3) else { return };
+        let network = Network::of(3);
         let mut fleet = network.fleet(FLEET, &[]);
         fleet.start_all().await;
         let scale = ScaleRequest { module: "everywhere".to_owned(), replicas: 2, ..ScaleRequest::default() };
@@ -664,7 +664,7 @@ mod networks {
         });
         let labels = format!("node.labels={{ {} }}", labels.collect::<Vec<_>>().join(", "));
         for sealed in [false, true] {
-            let Some(network) = Network::of(3) else { return };
+            let network = Network::of(3);
             let mut fleet = network.fleet(FLEET, &[&labels]);
             if sealed {
                 for index in 0..3 {

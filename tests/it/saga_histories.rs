@@ -113,6 +113,6 @@ async fn sqlite_sagas_complete_or_compensate() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn postgres_sagas_complete_or_compensate() {
-    let Some(server) = Postgres::start().await else { return };
+    let server = Postgres::database().await;
     check_history(&server.url()).await;
 }

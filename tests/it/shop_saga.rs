@@ -146,7 +146,7 @@ impl Books {
 
 #[tokio::test]
 async fn failed_step_undoes_the_earlier_steps() {
-    let Some(database) = Postgres::start().await else { return };
+    let database = Postgres::database().await;
     let cluster = setup(1, &database).set("modules.stock.initial_units", "3").start(shop::app).await;
     let buyer = Buyer::new(&cluster, "n1");
 
@@ -174,7 +174,7 @@ async fn failed_step_undoes_the_earlier_steps() {
 
 #[tokio::test]
 async fn retry_joins_the_saga_of_an_interrupted_call() {
-    let Some(database) = Postgres::start().await else { return };
+    let database = Postgres::database().await;
     let cluster = setup(1, &database).set("modules.payment.bank_delay_ms", "1000").start(shop::app).await;
     let buyer = Buyer::new(&cluster, "n1");
     let started = until("the saga to start", async || match Books::read(&database).await {
@@ -197,7 +197,7 @@ async fn retry_joins_the_saga_of_an_interrupted_call() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn every_order_is_placed_or_refunded_whichever_node_crashes() {
-    let Some(database) = Postgres::start().await else { return };
+    let database = Postgres::database().await;
     let mut cluster = setup(3, &database).set("modules.payment.bank_delay_ms", "20").start(shop::app).await;
     let acknowledged = Arc::<Mutex<BTreeSet<String>>>::default();
     let mut interrupted = 0;

@@ -73,15 +73,9 @@ use v1::{
     relay_server::{Relay, RelayServer},
 };
 
-/// Reports that a test cannot run on this machine.
-///
-/// # Panics
-/// Panics if `TEST_NETWORK` is set to `required`, as it is in `.ci/run`. The variable has no `OUTPOST_` prefix because
-/// nodes would interpret it as a setting.
-pub fn skipped(needs: &str, problem: &str) {
-    let why = format!("this test needs {needs}: {problem}");
-    assert!(std::env::var("TEST_NETWORK").as_deref() != Ok("required"), "{why}");
-    eprintln!("SKIPPED: {why}");
+/// Fails a test that cannot run on this machine.
+pub fn lacks(needs: &str, problem: &str) -> ! {
+    panic!("this test needs {needs} ({problem}); run it as root, or use `.ci/run`, which skips it otherwise")
 }
 
 /// Call counters that tests can wait on.

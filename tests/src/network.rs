@@ -27,7 +27,7 @@ use nfq::{Queue, Verdict};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::time::Instant;
 
-use crate::{processes::Fleet, skipped};
+use crate::{lacks, processes::Fleet};
 
 /// The address of the test.
 pub const HUB: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
@@ -69,15 +69,15 @@ pub struct Network {
 }
 
 impl Network {
-    /// Creates namespaces for `nodes` nodes. If this machine does not support it, prints the reason and returns `None`.
+    /// Creates namespaces for `nodes` nodes.
     ///
     /// Only the calling thread enters the namespace, so the test must use a current-thread runtime.
     ///
     /// # Panics
-    /// Panics if the test is not allowed to be skipped. See [`skipped`].
+    /// Panics if this machine does not support network namespaces.
     #[must_use]
-    pub fn of(nodes: usize) -> Option<Self> {
-        Self::make(nodes).map_err(|problem| skipped("root, `ip netns` and `iptables`", &problem)).ok()
+    pub fn of(nodes: usize) -> Self {
+        Self::make(nodes).unwrap_or_else(|problem| lacks("`ip netns` and `iptables`", &problem))
     }
 
     fn make(nodes: usize) -> Result<Self, String> {

@@ -1,13 +1,18 @@
-//! Runs a dedicated PostgreSQL server for a test, optionally behind PgBouncer.
+//! PostgreSQL databases for tests, on a server that all tests share or on one of the test's own.
 //!
 //! The binaries are looked up in `PATH` and in Debian's install directories. `.ci/run` installs them.
 
 use std::{
+    env,
     fs::{self, File},
     io::Write as _,
-    os::unix::{fs::MetadataExt as _, process::CommandExt as _},
+    os::unix::{
+        fs::MetadataExt as _,
+        process::{CommandExt as _, parent_id},
+    },
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{self, Child, Command, Stdio},
+    sync::LazyLock,
 };
 
 use outpost_testkit::until;
@@ -19,14 +24,15 @@ use crate::ports;
 /// UID of the `nobody` user, needed because PostgreSQL and PgBouncer refuse to run as root.
 const NOBODY: u32 = 65534;
 
-/// A server with a `shop` database owned by the unprivileged `shop` role. Dropping it stops the server and deletes its
-/// data.
+/// A database that is owned by the unprivileged `shop` role.
 #[derive(Debug)]
 pub struct Postgres {
-    /// The port on 127.0.0.1.
+    /// The server's port on 127.0.0.1.
     pub port: u16,
+    database: String,
     server: Option<Daemon>,
-    dir: TempDir,
+    /// The server's directory, or `None` if the server is shared.
+    dir: Option<TempDir>,
 }
 
 /// A child process that is terminated immediately on drop.
@@ -41,17 +47,17 @@ impl Drop for Daemon {
     }
 }
 
-fn find(program: &str) -> Option<PathBuf> {
+fn find(program: &str) -> PathBuf {
     let debian =
         fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten().map(|version| version.path().join("bin"));
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let mut files = std::env::split_paths(&path).chain(debian).chain(["/usr/sbin".into()]).map(|it| it.join(program));
-    let found = files.find(|file| file.is_file());
-    if found.is_none() {
-        // `.ci/run` reports this too, and fails in CI.
-        eprintln!("SKIPPED: this test needs {program}");
-    }
-    found
+    let path = env::var_os("PATH").unwrap_or_default();
+    let mut files = env::split_paths(&path).chain(debian).chain(["/usr/sbin".into()]).map(|it| it.join(program));
+    files.find(|file| file.is_file()).unwrap_or_else(|| {
+        panic!(
+            "`{program}` not found; install PostgreSQL and PgBouncer, or skip the tests that need them with `cargo \
+             nextest run --profile sqlite`"
+        )
+    })
 }
 
 fn is_root() -> bool {
@@ -63,34 +69,107 @@ fn run(command: &mut Command) {
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
+fn chown_to_nobody(path: &Path) {
+    if is_root() {
+        std::os::unix::fs::chown(path, Some(NOBODY), Some(NOBODY)).expect("failed to change file owner");
+    }
+}
+
+/// Returns a command that runs in a server's directory, and not as root.
+fn command(dir: &Path, program: &str) -> Command {
+    let mut command = Command::new(find(program));
+    command.current_dir(dir).stdin(Stdio::null());
+    if is_root() {
+        command.uid(NOBODY).gid(NOBODY);
+    }
+    command
+}
+
+fn spawn(dir: &Path, command: &mut Command) -> Daemon {
+    let log = File::options().create(true).append(true).open(dir.join("log")).expect("failed to open log");
+    Daemon(command.stdout(Stdio::null()).stderr(log).spawn().expect("failed to spawn process"))
+}
+
+fn initialize(dir: &Path) {
+    let options = ["--pgdata=data", "--username=admin", "--auth=trust", "--no-sync", "--locale=C", "--encoding=UTF8"];
+    run(command(dir, "initdb").args(options));
+}
+
+fn configure(dir: &Path, port: u16, settings: &str) {
+    let mut file = File::options().append(true).open(dir.join("data/postgresql.conf")).expect("failed to open file");
+    writeln!(file, "port = {port}\nlisten_addresses = '127.0.0.1'\nunix_socket_directories = ''\n{settings}")
+        .expect("failed to write file");
+}
+
+/// Returns the directory and port of the shared server, and starts it if no other test of this run has.
+fn shared_server() -> (PathBuf, u16) {
+    static PROCESS_RUN: LazyLock<String> = LazyLock::new(|| format!("{:x}", rand::random::<u64>()));
+    // nextest starts a process for each test, whereas `cargo test` runs all tests of a binary in one process.
+    let (run_id, runner) = match env::var("NEXTEST_RUN_ID") {
+        Ok(run_id) => (run_id, parent_id()),
+        Err(_) => (PROCESS_RUN.clone(), process::id()),
+    };
+    // Fail before creating anything if PostgreSQL is not installed.
+    find("initdb");
+    let dir = env::temp_dir().join(format!("outpost-postgres-{run_id}"));
+    fs::create_dir_all(&dir).expect("failed to create directory");
+    let lock = File::create(dir.join("lock")).expect("failed to create lock file");
+    lock.lock().expect("failed to lock file");
+    if let Ok(port) = fs::read_to_string(dir.join("port")) {
+        return (dir, port.parse().expect("the file contains a port"));
+    }
+
+    // No test knows whether it is the last one, so a watchdog cleans up once the runner has exited. Like the server, it
+    // has its own process group, so that it survives if this test is killed.
+    let watchdog = r#"(while kill -0 "$1"; do sleep 1; done
+        kill -s QUIT "$(head -n 1 "$2/data/postmaster.pid")"; sleep 1; rm -rf "$2") </dev/null >/dev/null 2>&1 &"#;
+    run(Command::new("sh").args(["-c", watchdog, "sh", &runner.to_string()]).arg(&dir).process_group(0));
+
+    let port = ports::reserve().port();
+    chown_to_nobody(&dir);
+    initialize(&dir);
+    configure(&dir, port, "fsync = off\nfull_page_writes = off\nmax_connections = 1000");
+    std::mem::forget(spawn(&dir, command(&dir, "postgres").args(["-D", "data"]).process_group(0)));
+    fs::write(dir.join("port"), port.to_string()).expect("failed to write file");
+    (dir, port)
+}
+
 impl Postgres {
-    /// Starts a server with fsync disabled. If PostgreSQL is not installed, prints a notice and returns `None`.
-    pub async fn start() -> Option<Self> {
+    /// Creates an empty database on the server that all tests share.
+    ///
+    /// Use [`Self::start`] instead if the test stops or reconfigures the server, changes roles, reads server-wide views
+    /// such as `pg_stat_activity`, or runs in a network namespace.
+    ///
+    /// # Panics
+    /// Panics if PostgreSQL is not installed or does not start.
+    pub async fn database() -> Self {
+        let (dir, port) = shared_server();
+        let database = format!("shop_{:x}", rand::random::<u64>());
+        let shared = Self { port, database, server: None, dir: None };
+        shared.wait_until_ready(&dir).await;
+        shared.create_database().await;
+        shared
+    }
+
+    /// Starts a server with a database named `shop`. Dropping it stops the server and deletes its data.
+    ///
+    /// # Panics
+    /// Panics if PostgreSQL is not installed or does not start.
+    pub async fn start() -> Self {
         Self::with("fsync = off").await
     }
 
-    /// Starts a server with these lines in its configuration.
+    /// Like [`Self::start`], but with these lines in the configuration, and with fsync enabled by default.
     ///
     /// # Panics
-    /// Panics if the server does not start.
-    pub async fn with(settings: &str) -> Option<Self> {
+    /// Panics if PostgreSQL is not installed or does not start.
+    pub async fn with(settings: &str) -> Self {
         let mut server = Self::uninitialized();
-        run(server.command("initdb")?.args([
-            "--pgdata=data",
-            "--username=admin",
-            "--auth=trust",
-            "--no-sync",
-            "--locale=C",
-            "--encoding=UTF8",
-        ]));
+        initialize(server.dir());
         server.configure(settings);
         server.resume().await;
-        server.as_role("admin", "postgres", "CREATE ROLE shop LOGIN").await.expect("failed to create role");
+        server.create_database().await;
         server
-            .as_role("admin", "postgres", "CREATE DATABASE shop OWNER shop")
-            .await
-            .expect("failed to create database");
-        Some(server)
     }
 
     /// Starts a standby that streams from this server, under the name `standby`.
@@ -100,7 +179,7 @@ impl Postgres {
     pub async fn standby(&self) -> Self {
         let mut standby = Self::uninitialized();
         let source = format!("--dbname=host=127.0.0.1 port={} user=admin application_name=standby", self.port);
-        let mut copy = standby.command("pg_basebackup").expect("PostgreSQL client tools not found");
+        let mut copy = command(standby.dir(), "pg_basebackup");
         run(copy.args(["--pgdata=data", "--write-recovery-conf", "--checkpoint=fast", "--no-sync", &source]));
         standby.configure("synchronous_standby_names = ''");
         standby.resume().await;
@@ -108,34 +187,27 @@ impl Postgres {
     }
 
     fn uninitialized() -> Self {
-        let server = Self {
-            port: ports::reserve().port(),
-            server: None,
-            dir: tempfile::tempdir().expect("failed to create temp dir"),
-        };
-        server.chown_to_nobody(server.dir.path());
-        server
+        let dir = tempfile::tempdir().expect("failed to create temp dir");
+        chown_to_nobody(dir.path());
+        Self { port: ports::reserve().port(), database: "shop".to_owned(), server: None, dir: Some(dir) }
     }
 
-    fn chown_to_nobody(&self, path: &Path) {
-        if is_root() {
-            std::os::unix::fs::chown(path, Some(NOBODY), Some(NOBODY)).expect("failed to change file owner");
-        }
+    fn dir(&self) -> &Path {
+        self.dir.as_ref().expect("this test needs its own server; use `Postgres::start`").path()
     }
 
-    fn command(&self, program: &str) -> Option<Command> {
-        let mut command = Command::new(find(program)?);
-        command.current_dir(self.dir.path()).stdin(Stdio::null());
-        if is_root() {
-            command.uid(NOBODY).gid(NOBODY);
-        }
-        Some(command)
+    async fn wait_until_ready(&self, dir: &Path) {
+        let log = || fs::read_to_string(dir.join("log")).unwrap_or_default();
+        until("PostgreSQL to start", async || self.as_admin("postgres", "").await.map_err(|it| it + &log())).await;
     }
 
-    fn spawn(&self, command: &mut Command) -> Daemon {
-        let log =
-            File::options().create(true).append(true).open(self.dir.path().join("log")).expect("failed to open log");
-        Daemon(command.stdout(Stdio::null()).stderr(log).spawn().expect("failed to spawn process"))
+    async fn create_database(&self) {
+        // On the shared server, another test may create the role first.
+        let role =
+            "DO $$ BEGIN CREATE ROLE shop LOGIN; EXCEPTION WHEN duplicate_object OR unique_violation THEN END $$";
+        self.as_admin("postgres", role).await.expect("failed to create role");
+        let database = format!("CREATE DATABASE {} OWNER shop TEMPLATE template0", self.database);
+        self.as_admin("postgres", &database).await.expect("failed to create database");
     }
 
     /// Appends settings to the configuration file. They take effect on the next start.
@@ -143,12 +215,7 @@ impl Postgres {
     /// # Panics
     /// Panics if the file cannot be written.
     pub fn configure(&self, settings: &str) {
-        let mut file = File::options()
-            .append(true)
-            .open(self.dir.path().join("data/postgresql.conf"))
-            .expect("failed to open file");
-        let own = format!("port = {}\nlisten_addresses = '127.0.0.1'\nunix_socket_directories = ''", self.port);
-        writeln!(file, "{own}\n{settings}").expect("failed to write file");
+        configure(self.dir(), self.port, settings);
     }
 
     /// Writes a file to the data directory, readable only by the server.
@@ -156,15 +223,19 @@ impl Postgres {
     /// # Panics
     /// Panics if the file cannot be written.
     pub fn write(&self, name: &str, content: &[u8]) {
-        let path = self.dir.path().join("data").join(name);
+        let path = self.dir().join("data").join(name);
         fs::write(&path, content).expect("failed to write file");
         fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o600))
             .expect("failed to set permissions");
-        self.chown_to_nobody(&path);
+        chown_to_nobody(&path);
     }
 
     /// Stops the server immediately to simulate a crash.
+    ///
+    /// # Panics
+    /// Panics if the server is shared.
     pub fn crash(&mut self) {
+        assert!(self.dir.is_some(), "cannot stop the shared server; use `Postgres::start`");
         self.server = None;
     }
 
@@ -173,14 +244,12 @@ impl Postgres {
     /// # Panics
     /// Panics if the server does not become ready in time.
     pub async fn resume(&mut self) {
-        self.server = Some(self.spawn(self.command("postgres").expect("postgres not found").args(["-D", "data"])));
-        let log = || fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
-        until("PostgreSQL to start", async || self.as_role("admin", "postgres", "").await.map_err(|it| it + &log()))
-            .await;
+        self.server = Some(spawn(self.dir(), command(self.dir(), "postgres").args(["-D", "data"])));
+        self.wait_until_ready(self.dir()).await;
     }
 
     /// Starts PgBouncer in transaction mode, with two connections to the server. Returns it with its port.
-    pub async fn bouncer(&self) -> Option<(Daemon, u16)> {
+    pub async fn bouncer(&self) -> (Daemon, u16) {
         let port = ports::reserve().port();
         let settings = format!(
             "[databases]\nshop = host=127.0.0.1 port={} user=shop\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port \
@@ -188,46 +257,46 @@ impl Postgres {
             self.port
         );
         self.write("pgbouncer.ini", settings.as_bytes());
-        let bouncer = self.spawn(self.command("pgbouncer")?.arg("data/pgbouncer.ini"));
-        until("PgBouncer to start", async || query(&Self::url_at(port), "SELECT 1").await).await;
-        Some((bouncer, port))
+        let bouncer = spawn(self.dir(), command(self.dir(), "pgbouncer").arg("data/pgbouncer.ini"));
+        until("PgBouncer to start", async || query(&self.url_at(port), "SELECT 1").await).await;
+        (bouncer, port)
     }
 
-    /// Returns the URL of the database `shop`.
+    /// Returns the URL of the database.
     #[must_use]
     pub fn url(&self) -> String {
-        Self::url_at(self.port)
+        self.url_at(self.port)
     }
 
-    /// Returns the URL of the `shop` database on the given port.
+    /// Returns the URL of the database behind a proxy on the given port.
     #[must_use]
-    pub fn url_at(port: u16) -> String {
-        format!("postgres://shop@127.0.0.1:{port}/shop")
+    pub fn url_at(&self, port: u16) -> String {
+        format!("postgres://shop@127.0.0.1:{port}/{}", self.database)
     }
 
-    /// Runs statements in the database `shop`, as the superuser. Returns each row, with `|` between its columns.
+    /// Runs statements in the database, as the superuser. Returns each row, with `|` between its columns.
     ///
     /// # Panics
     /// Panics if a statement fails.
     pub async fn sql(&self, statements: &str) -> Vec<String> {
-        self.as_role("admin", "shop", statements).await.unwrap_or_else(|error| panic!("{statements}: {error}"))
+        self.as_admin(&self.database, statements).await.unwrap_or_else(|error| panic!("{statements}: {error}"))
     }
 
-    /// Returns a SQL dump of the `shop` database that can be restored with [`Self::sql`].
+    /// Returns a SQL dump of the database that can be restored with [`Self::sql`].
     ///
     /// # Panics
     /// Panics if `pg_dump` fails.
     #[must_use]
     pub fn dump(&self) -> String {
-        let mut dump = self.command("pg_dump").expect("PostgreSQL client tools not found");
+        let mut dump = Command::new(find("pg_dump"));
         let output = dump.args(["--inserts", &self.url()]).output().expect("failed to spawn process");
         assert!(output.status.success(), "{dump:?}: {}", String::from_utf8_lossy(&output.stderr));
         // Lines starting with a backslash are psql meta-commands, which the server doesn't understand.
         String::from_utf8_lossy(&output.stdout).split_inclusive('\n').filter(|line| !line.starts_with('\\')).collect()
     }
 
-    async fn as_role(&self, role: &str, database: &str, statements: &str) -> Result<Vec<String>, String> {
-        query(&format!("postgres://{role}@127.0.0.1:{}/{database}", self.port), statements).await
+    async fn as_admin(&self, database: &str, statements: &str) -> Result<Vec<String>, String> {
+        query(&format!("postgres://admin@127.0.0.1:{}/{database}", self.port), statements).await
     }
 }
 

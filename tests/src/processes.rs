@@ -32,7 +32,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use crate::{skipped, wall_clock_us};
+use crate::{lacks, wall_clock_us};
 
 /// The number of lines of each log that are printed when a test fails.
 const TAIL: usize = 60;
@@ -112,16 +112,14 @@ impl Process {
         kib.unwrap_or_else(|| panic!("no VmRSS in {path}")) * 1024
     }
 
-    /// Limits the process to `percent` percent of one core until the guard is dropped. If this machine does not support
-    /// it, prints the reason and returns `None`.
+    /// Limits the process to `percent` percent of one core until the guard is dropped.
     ///
     /// # Panics
-    /// Panics if the test is not allowed to be skipped. See [`skipped`].
+    /// Panics if this machine does not support it.
     #[must_use]
-    pub fn starve(&self, percent: u32) -> Option<CpuLimit> {
+    pub fn starve(&self, percent: u32) -> CpuLimit {
         CpuLimit::new(self.pid(), percent)
-            .map_err(|error| skipped("root and the cgroup CPU controller", &error.to_string()))
-            .ok()
+            .unwrap_or_else(|error| lacks("the cgroup CPU controller", &error.to_string()))
     }
 
     fn signal(&self, name: &str) {

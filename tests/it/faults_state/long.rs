@@ -138,7 +138,7 @@ async fn cpu_starved_node_harms_no_other() {
             }
         }
         let before = scenario.epoch(leader).await;
-        let Some(starving) = scenario.fleet.node(starved).starve(10) else { return };
+        let starving = scenario.fleet.node(starved).starve(10);
         let began = Instant::now();
         sleep(SPAN).await;
         drop(starving);

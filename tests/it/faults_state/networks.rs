@@ -10,17 +10,17 @@ use outpost_tests::{
 use super::*;
 
 /// Starts a cluster on such a network, with the database running on the test's side.
-async fn scenario(nodes: usize, class: Class, settings: &[&str]) -> Option<(Network, Scenario)> {
-    let network = Network::of(nodes)?;
+async fn scenario(nodes: usize, class: Class, settings: &[&str]) -> (Network, Scenario) {
+    let network = Network::of(nodes);
     let fleet = network.fleet(PROGRAM, &[&[NO_REBALANCING], settings].concat());
-    Some((network, Scenario::of(fleet, class, HUB.into()).await))
+    (network, Scenario::of(fleet, class, HUB.into()).await)
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn move_between_disconnected_nodes_is_aborted_harmlessly() {
     let settings = [SHORT_LEASE, "cluster.move_timeout=5s"];
-    let Some((network, scenario)) = scenario(3, Class::Durable, &settings).await else { return };
+    let (network, scenario) = scenario(3, Class::Durable, &settings).await;
     let Roles { leader, source, target } = scenario.roles().await;
     let callers = scenario.callers();
     callers.more(200, LIMIT).await;
@@ -49,7 +49,7 @@ type Cut = fn(&Network, usize, usize);
 #[tokio::test]
 #[ignore = "slow"]
 async fn partitioned_owner_is_replaced() {
-    let Some((network, scenario)) = scenario(3, Class::Durable, &[SHORT_LEASE]).await else { return };
+    let (network, scenario) = scenario(3, Class::Durable, &[SHORT_LEASE]).await;
     let ways: [(&str, Cut); 4] = [
         ("full partition", |network, owner, other| network.cut_between(owner, other)),
         ("inbound dropped", |network, owner, other| network.lose(other, owner)),
@@ -94,7 +94,7 @@ async fn partitioned_owner_is_replaced() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn two_nodes_that_reach_only_the_third_have_one_leader() {
-    let Some((network, scenario)) = scenario(3, Class::Durable, &[SHORT_LEASE]).await else { return };
+    let (network, scenario) = scenario(3, Class::Durable, &[SHORT_LEASE]).await;
     bridge(&network, &scenario, Duration::from_secs(12)).await;
 }
 
@@ -155,9 +155,7 @@ mod long {
     #[tokio::test]
     #[ignore = "takes a minute"]
     async fn large_state_is_served_while_moving_over_a_slow_link() {
-        let Some((network, scenario)) = scenario(3, Class::PreCopied, &["cluster.move_timeout=2m"]).await else {
-            return;
-        };
+        let (network, scenario) = scenario(3, Class::PreCopied, &["cluster.move_timeout=2m"]).await;
         scenario.fill(256 * MIB).await;
         let Roles { leader, target, .. } = scenario.roles().await;
         let callers = scenario.callers();
@@ -185,17 +183,14 @@ mod long {
     async fn two_halves_that_share_one_node_have_one_leader() {
         let voters = r#"cluster.initial_voters=["node-1", "node-2", "node-3", "node-4", "node-5"]"#;
         // One half cannot reach the new owner, so its nodes must time out calls before the client does.
-        let Some((network, scenario)) = scenario(5, Class::Durable, &[voters, "cluster.max_call_wait=10s"]).await
-        else {
-            return;
-        };
+        let (network, scenario) = scenario(5, Class::Durable, &[voters, "cluster.max_call_wait=10s"]).await;
         bridge(&network, &scenario, minutes(2)).await;
     }
 
     #[tokio::test]
     #[ignore = "takes minutes"]
     async fn owner_on_a_flapping_link_is_rarely_replaced() {
-        let Some((network, scenario)) = scenario(3, Class::Durable, &[]).await else { return };
+        let (network, scenario) = scenario(3, Class::Durable, &[]).await;
         let Roles { leader, source, .. } = scenario.roles().await;
         let callers = scenario.callers();
         callers.more(200, LIMIT).await;
@@ -223,7 +218,7 @@ mod long {
     #[tokio::test]
     #[ignore = "takes a minute"]
     async fn high_latency_nodes_are_not_declared_dead() {
-        let Some((network, scenario)) = scenario(3, Class::PreCopied, &[]).await else { return };
+        let (network, scenario) = scenario(3, Class::PreCopied, &[]).await;
         let Roles { leader, source, target } = scenario.roles().await;
         scenario.fill(MIB).await;
         network.delay(&(Duration::from_millis(50)..Duration::from_millis(150)), 0.05);

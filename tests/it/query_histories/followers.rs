@@ -230,7 +230,7 @@ async fn check_followers(url: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn followers_miss_and_repeat_nothing() {
-    let Some(server) = Postgres::start().await else { return };
+async fn followers_miss_and_repeat_nothing_on_postgres() {
+    let server = Postgres::database().await;
     check_followers(&server.url()).await;
 }

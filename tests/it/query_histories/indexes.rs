@@ -362,6 +362,6 @@ async fn sqlite_queries_match_the_model() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn postgres_queries_match_the_model() {
-    let Some(server) = Postgres::start().await else { return };
+    let server = Postgres::database().await;
     check_history(&server.url()).await;
 }

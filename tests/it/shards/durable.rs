@@ -111,7 +111,7 @@ macro_rules! on_both_engines {
             $(#[tokio::test]
             $(#[$attribute])*
             async fn $name() {
-                let Some(server) = outpost_tests::postgres::Postgres::start().await else { return };
+                let server = outpost_tests::postgres::Postgres::database().await;
                 super::$name(super::Engine::Postgres(server)).await;
             })*
         }

@@ -20,10 +20,10 @@ use super::{stores::advised, *};
 struct Database(Arc<Postgres>, &'static str);
 
 impl Database {
-    async fn new(options: &'static str) -> Option<Self> {
-        let database = Self(Arc::new(Postgres::start().await?), options);
+    async fn new(options: &'static str) -> Self {
+        let database = Self(Arc::new(Postgres::start().await), options);
         database.run("CREATE TABLE rows (epoch BIGINT, at BIGSERIAL)").await.unwrap();
-        Some(database)
+        database
     }
 
     fn psql(&self) -> Command {
@@ -82,7 +82,7 @@ fn at(shard: &str, epoch: u64) -> Fence {
 #[tokio::test]
 #[ignore = "slow"]
 async fn only_successor_terminates_frozen_owner() {
-    let Some(database) = Database::new("").await else { return };
+    let database = Database::new("").await;
     database.raise(&at("cart", 4)).await.unwrap();
     let _frozen = database.freeze(&at("cart", 4)).await;
     let sessions = "SELECT count(*) FROM pg_locks WHERE relation = 'rows'::regclass";
@@ -99,7 +99,7 @@ async fn only_successor_terminates_frozen_owner() {
 #[ignore = "slow"]
 async fn racing_owners_write_in_the_order_of_their_epochs_at_any_isolation() {
     for options in ["", r"-c default_transaction_isolation=repeatable\ read"] {
-        let Some(database) = Database::new(options).await else { return };
+        let database = Database::new(options).await;
         let owner = async |epoch: u64| {
             if let Err(error) = database.raise(&at("cart", epoch)).await {
                 // A newer owner either raised the fence first or terminated this owner's read.
@@ -126,7 +126,7 @@ async fn racing_owners_write_in_the_order_of_their_epochs_at_any_isolation() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn adoption_takes_all_shards_of_the_other_cluster_even_from_a_frozen_owner() {
-    let Some(database) = Database::new("").await else { return };
+    let database = Database::new("").await;
     database.raise(&at("counter/7", 50)).await.unwrap();
     let _frozen = database.freeze(&at("counter/7", 50)).await;
     let shared = database.clone();

@@ -77,15 +77,11 @@ async fn fake_api_server_satisfies_contract() {
 }
 
 #[tokio::test]
+#[ignore = "requires TEST_KUBECONFIG"]
 async fn real_api_server_satisfies_contract() {
     // We use a dedicated variable so that a normal test run never writes to the cluster in `KUBECONFIG`.
-    let Some(kubeconfig) = std::env::var_os("TEST_KUBECONFIG") else {
-        eprintln!(
-            "SKIPPED: real_api_server_satisfies_contract requires TEST_KUBECONFIG to point to the kubeconfig of a \
-             cluster where it can create a namespace"
-        );
-        return;
-    };
+    let kubeconfig = std::env::var_os("TEST_KUBECONFIG")
+        .expect("set TEST_KUBECONFIG to the kubeconfig of a cluster where this test can create a namespace");
     contract(client(kubeconfig).await).await;
 }
 

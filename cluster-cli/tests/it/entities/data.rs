@@ -135,7 +135,7 @@ async fn queries_sizes_and_deletion_on_sqlite() {
 
 #[tokio::test]
 async fn queries_sizes_and_deletion_on_postgres() {
-    let Some(postgres) = Postgres::start().await else { return };
+    let postgres = Postgres::database().await;
     queries_sizes_and_deletion(&postgres.url()).await;
 }
 
@@ -230,9 +230,9 @@ async fn check_deletion(desk: &HelpDesk) {
 }
 
 #[tokio::test]
-async fn collections_survive_export_and_import() {
-    let postgres = Postgres::start().await;
-    let url = postgres.as_ref().map_or(SQLITE.to_owned(), Postgres::url);
+async fn collections_survive_export_and_import_on_postgres() {
+    let postgres = Postgres::database().await;
+    let url = postgres.url();
     let (source, target) = tokio::join!(HelpDesk::start(SQLITE), HelpDesk::start(&url));
     for number in 0..20 {
         let key = format!("t/{number}");

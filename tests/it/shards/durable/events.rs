@@ -431,10 +431,10 @@ async fn reminder_follows_a_calendar_and_catches_up_once() {
 
 /// When the commit is retried, the outbox entry is already deleted, which looks the same as a duplicate delivery.
 #[tokio::test]
-async fn event_is_kept_when_the_response_to_its_commit_is_lost() {
-    let Some(server) = Postgres::start().await else { return };
+async fn event_is_kept_when_the_response_to_its_commit_is_lost_on_postgres() {
+    let server = Postgres::start().await;
     let proxy = outpost_tests::proxy::Proxy::before(([127, 0, 0, 1], server.port).into()).await;
-    let post = Post::start(nodes(1).set("store.url", &Postgres::url_at(proxy.address.port()))).await;
+    let post = Post::start(nodes(1).set("store.url", &server.url_at(proxy.address.port()))).await;
     let hold_commits_of_the_sink = "
         CREATE TABLE released (); GRANT ALL ON released TO shop;
         CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN

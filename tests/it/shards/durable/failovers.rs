@@ -20,7 +20,7 @@ impl Engine {
                 Self::Sqlite(copy)
             }
             Self::Postgres(server) => {
-                let copy = Postgres::start().await.unwrap();
+                let copy = Postgres::start().await;
                 copy.sql(&server.dump()).await;
                 Self::Postgres(copy)
             }
@@ -83,8 +83,8 @@ async fn node_on_a_copy_of_the_store_hosts_nothing(engine: Engine) {
 
 /// INV-20.
 #[tokio::test]
-async fn crashed_node_does_not_keep_the_cluster_from_following_a_database_restart() {
-    let Some(mut server) = Postgres::start().await else { return };
+async fn crashed_node_does_not_keep_the_cluster_from_following_a_database_restart_on_postgres() {
+    let mut server = Postgres::start().await;
     let setup = nodes(2).voters(1).set("store.url", &server.url()).set("cluster.lease_duration", "2s");
     let (mut cluster, counters, _) = start(setup, PLAIN, DURABLE).await;
     counters.add(add("ada", 1)).await.unwrap();
@@ -97,11 +97,11 @@ async fn crashed_node_does_not_keep_the_cluster_from_following_a_database_restar
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn shards_leave_a_node_that_is_cut_off_but_stay_if_all_nodes_are() {
-    let Some(mut server) = Postgres::start().await else { return };
+async fn shards_leave_a_node_that_is_cut_off_but_stay_if_all_nodes_are_on_postgres() {
+    let mut server = Postgres::start().await;
     let proxy = Proxy::before(([127, 0, 0, 1], server.port).into()).await;
     let setup = nodes(2).set("store.url", &server.url());
-    let setup = setup.set_on("n2", "store.url", &Postgres::url_at(proxy.address.port()));
+    let setup = setup.set_on("n2", "store.url", &server.url_at(proxy.address.port()));
     let (cluster, counters, _) = start(setup, PLAIN, DURABLE).await;
     cluster.move_module("counter", "n2").await;
     let before = wait_serving(&cluster, "counter", |it| it.shards_on("n2").count() == 4).await;
@@ -128,8 +128,8 @@ async fn shards_leave_a_node_that_is_cut_off_but_stay_if_all_nodes_are() {
 
 /// INV-17.
 #[tokio::test]
-async fn node_that_cannot_commit_is_not_ready_and_shows_the_latest_cause() {
-    let Some(server) = Postgres::start().await else { return };
+async fn node_that_cannot_commit_is_not_ready_and_shows_the_latest_cause_on_postgres() {
+    let server = Postgres::start().await;
     let url = server.url().replace("shop@", "reader@");
     let setup = nodes(1).set("store.url", &server.url()).set("health.listen", "127.0.0.1:0");
     let setup = setup.set_on("n2", "store.url", &url);

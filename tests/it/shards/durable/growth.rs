@@ -68,8 +68,8 @@ async fn vacuum(server: &Postgres) {
 }
 
 #[tokio::test]
-async fn held_snapshot_is_one_line_for_the_cluster_and_impairs_no_module() {
-    let Some(server) = Postgres::start().await else { return };
+async fn held_snapshot_is_one_line_for_the_cluster_and_impairs_no_module_on_postgres() {
+    let server = Postgres::start().await;
     let setup = nodes(2).set("store.url", &server.url()).set("metrics.listen", "127.0.0.1:0");
     let (cluster, _, _) = start(setup, PLAIN, DURABLE).await;
     cluster.move_module("counter/0", "n1").await;
@@ -97,9 +97,9 @@ async fn held_snapshot_is_one_line_for_the_cluster_and_impairs_no_module() {
 }
 
 #[tokio::test]
-async fn other_obstacles_to_vacuum_are_reported() {
+async fn other_obstacles_to_vacuum_are_reported_on_postgres() {
     let settings = "fsync = off\nautovacuum = off\nmax_prepared_transactions = 1";
-    let Some(server) = Postgres::with(settings).await else { return };
+    let server = Postgres::with(settings).await;
     let (cluster, _, _) = start(nodes(1).set("store.url", &server.url()), PLAIN, DURABLE).await;
     server.sql("BEGIN; PREPARE TRANSACTION 'forgotten'").await;
     server.sql(CREATE_DEAD_ROWS).await;
@@ -112,9 +112,9 @@ async fn other_obstacles_to_vacuum_are_reported() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn standby_feedback_is_reported() {
+async fn standby_feedback_is_reported_on_postgres() {
     let settings = "fsync = off\nautovacuum = off\nhot_standby_feedback = on\nwal_receiver_status_interval = 1";
-    let Some(server) = Postgres::with(settings).await else { return };
+    let server = Postgres::with(settings).await;
     let mut standby = server.standby().await;
     let (cluster, _, _) = start(nodes(1).set("store.url", &server.url()), PLAIN, DURABLE).await;
     let snapshot = HeldSnapshot::take(&standby, "shop").await;
@@ -135,10 +135,10 @@ async fn standby_feedback_is_reported() {
 }
 
 #[tokio::test]
-async fn retained_wal_is_reported_and_restricted_views_are_skipped() {
+async fn retained_wal_is_reported_and_restricted_views_are_skipped_on_postgres() {
     let settings =
         "fsync = off\nmin_wal_size = 32MB\nmax_wal_size = 32MB\narchive_mode = on\narchive_command = 'false'";
-    let Some(server) = Postgres::with(settings).await else { return };
+    let server = Postgres::with(settings).await;
     server.sql("REVOKE SELECT ON pg_stat_archiver FROM PUBLIC").await;
     let setup = nodes(1).set("store.url", &server.url()).set("metrics.listen", "127.0.0.1:0");
     let (cluster, _, _) = start(setup, PLAIN, DURABLE).await;

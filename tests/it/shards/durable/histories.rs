@@ -173,7 +173,7 @@ async fn sqlite_holds_through_kills_and_splits() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn postgres_holds_through_kills_splits_frozen_owners_and_its_own_crash() {
-    let Some(mut server) = Postgres::start().await else { return };
+    let mut server = Postgres::start().await;
     check_under(&server.url(), EXACTLY_ONCE, async |fleet, history| {
         kill_and_split(fleet, history).await;
         for index in 0..3 {
@@ -206,7 +206,7 @@ async fn hot_keys_on_sqlite_hold_through_kills_splits_and_rejected_commits() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn hot_keys_on_postgres_hold_through_kills_splits_rejected_commits_and_its_own_crash() {
-    let Some(mut server) = Postgres::start().await else { return };
+    let mut server = Postgres::start().await;
     check_under(&server.url(), HOT_KEYS, async |fleet, history| {
         server.sql("ALTER TABLE outpost_entities ADD CONSTRAINT flaky CHECK (random() > 0.1) NOT VALID").await;
         history.fails_often().await;
@@ -220,7 +220,7 @@ async fn hot_keys_on_postgres_hold_through_kills_splits_rejected_commits_and_its
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn postgres_holds_through_the_promotion_of_a_synchronous_standby() {
-    let Some(mut primary) = Postgres::start().await else { return };
+    let mut primary = Postgres::start().await;
     let standby = primary.standby().await;
     primary.sql("ALTER SYSTEM SET synchronous_standby_names = 'standby'").await;
     primary.sql("SELECT pg_reload_conf()").await;
@@ -237,9 +237,9 @@ async fn postgres_holds_through_the_promotion_of_a_synchronous_standby() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn postgres_holds_through_a_thousand_connections_cut_around_the_commit() {
-    let Some(server) = Postgres::with("fsync = off\nmax_connections = 200").await else { return };
+    let server = Postgres::with("fsync = off\nmax_connections = 200").await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = Postgres::url_at(listener.local_addr().unwrap().port());
+    let url = server.url_at(listener.local_addr().unwrap().port());
     let cuts_left = Arc::new(watch::Sender::new(0_usize));
     let accept = async {
         let mut relays = JoinSet::new();

@@ -66,8 +66,8 @@ async fn grant_rejects_names_that_are_not_a_single_role() {
 }
 
 #[tokio::test]
-async fn role_that_cannot_create_tables_works_once_an_administrator_has_run_the_script() {
-    let Some(server) = Postgres::start().await else { return };
+async fn role_that_cannot_create_tables_works_once_an_administrator_has_run_the_script_on_postgres() {
+    let server = Postgres::start().await;
     server
         .sql(
             "CREATE ROLE \"My-App\" LOGIN; CREATE TABLE orders (); REVOKE ALL ON SCHEMA public FROM PUBLIC; \
@@ -103,10 +103,8 @@ async fn role_that_cannot_create_tables_works_once_an_administrator_has_run_the_
 }
 
 #[tokio::test]
-async fn concurrent_sessions_apply_each_migration_once() {
-    let Some(server) = Postgres::with("fsync = off\ndefault_transaction_isolation = serializable").await else {
-        return;
-    };
+async fn concurrent_sessions_apply_each_migration_once_on_postgres() {
+    let server = Postgres::with("fsync = off\ndefault_transaction_isolation = serializable").await;
     let sessions = join_all((0..8).map(|_| session(&server))).await;
     let upgrade = format!("BEGIN; {}COMMIT;\n", future_script(&[CREATE, SECOND]));
     for script in [script(&["--grant", "admin"]).await, upgrade] {
@@ -132,8 +130,8 @@ async fn concurrent_sessions_apply_each_migration_once() {
 
 /// INV-12 and INV-20: a batch must pass the same checks, whichever function commits it.
 #[tokio::test]
-async fn commit_functions_agree_on_fences_positions_and_instances() {
-    let Some(server) = Postgres::start().await else { return };
+async fn commit_functions_agree_on_fences_positions_and_instances_on_postgres() {
+    let server = Postgres::database().await;
     let client = session(&server).await;
     client.batch_execute(&script(&[]).await).await.unwrap();
     for (function, unused_arguments) in [("outpost_commit_rows", 0), ("outpost_commit", 43)] {
@@ -166,7 +164,7 @@ async fn commit_functions_agree_on_fences_positions_and_instances() {
 }
 
 #[tokio::test]
-async fn migration_neither_waits_for_writers_nor_blocks_them() {
+async fn migration_neither_waits_for_writers_nor_blocks_them_on_postgres() {
     fn writes(name: &str) -> String {
         format!(
             "INSERT INTO outpost_positions VALUES ('{name}', 1, 1); \
@@ -176,7 +174,7 @@ async fn migration_neither_waits_for_writers_nor_blocks_them() {
              INSERT INTO outpost_outbox VALUES ('{name}', 0, '', '', 1, 1, 0, '', '', '', 0, '', '')"
         )
     }
-    let Some(server) = Postgres::start().await else { return };
+    let server = Postgres::database().await;
     let writer = session(&server).await;
     writer.batch_execute(&script(&[]).await).await.unwrap();
     writer.batch_execute(&format!("BEGIN; {}", writes("before"))).await.unwrap();
@@ -194,8 +192,8 @@ async fn migration_neither_waits_for_writers_nor_blocks_them() {
 }
 
 #[tokio::test]
-async fn missing_migrations_are_applied_in_order_or_not_at_all() {
-    let Some(server) = Postgres::start().await else { return };
+async fn missing_migrations_are_applied_in_order_or_not_at_all_on_postgres() {
+    let server = Postgres::database().await;
     let client = session(&server).await;
     client.batch_execute(&future_script(&[CREATE])).await.unwrap();
 

@@ -140,13 +140,13 @@ struct ExplainingServer {
 }
 
 impl ExplainingServer {
-    async fn start() -> Option<Self> {
+    async fn start() -> Self {
         let settings = "fsync = off\nautovacuum = off\nshared_preload_libraries = auto_explain\n\
                         auto_explain.log_analyze = on\nauto_explain.log_buffers = on\nauto_explain.log_timing = off\n\
                         auto_explain.log_nested_statements = on";
-        let server = Postgres::with(settings).await?;
+        let server = Postgres::with(settings).await;
         server.sql("ALTER ROLE shop SET auto_explain.log_min_duration = 0").await;
-        Some(Self { server, offset: 0 })
+        Self { server, offset: 0 }
     }
 
     /// Returns the executions that have been logged since the last call.
@@ -245,7 +245,7 @@ async fn run_operator_commands(cluster: &TestCluster) {
 
 #[tokio::test]
 async fn cost_of_a_statement_is_independent_of_statistics_and_backlog() {
-    let Some(mut database) = ExplainingServer::start().await else { return };
+    let mut database = ExplainingServer::start().await;
     let desk = Arc::new(Desk::default());
     let shared = Arc::clone(&desk);
     let rig = CardRig::new(|module| indexed(module).index(TEXT));
@@ -298,7 +298,7 @@ async fn measure(database: &mut ExplainingServer, counters: &CounterHandle, pref
 async fn cost_of_a_commit_is_independent_of_a_held_snapshot() {
     /// Allowance for the indexes, each of which gains a level and is searched several times.
     const TOLERANCE: u64 = 6;
-    let Some(mut database) = ExplainingServer::start().await else { return };
+    let mut database = ExplainingServer::start().await;
     let (_cluster, counters, _) = start(nodes(1).set("store.url", &database.server.url()), PLAIN, DURABLE).await;
     let _snapshot = HeldSnapshot::take(&database.server, "admin").await;
     let before = measure(&mut database, &counters, "before").await;

@@ -133,5 +133,5 @@ async fn cards_in_memory(cluster: &TestCluster) -> u64 {
 /// Starts a proxy in front of a database, and returns it along with a one-node setup that connects through it.
 async fn behind_store_proxy(server: &Postgres) -> (Setup, outpost_tests::proxy::Proxy) {
     let proxy = outpost_tests::proxy::Proxy::before(([127, 0, 0, 1], server.port).into()).await;
-    (nodes(1).set("store.url", &Postgres::url_at(proxy.address.port())), proxy)
+    (nodes(1).set("store.url", &server.url_at(proxy.address.port())), proxy)
 }

@@ -15,7 +15,7 @@ async fn many_changes(counters: &CounterHandle) {
 
 #[tokio::test]
 async fn node_checks_the_certificate_and_waits_for_the_right_password() {
-    let Some(mut server) = Postgres::start().await else { return };
+    let mut server = Postgres::start().await;
     let authority = Authority::new();
     let files = authority.server_files();
     server.write("server.crt", &std::fs::read(&files.certificate).unwrap());
@@ -49,10 +49,10 @@ async fn node_checks_the_certificate_and_waits_for_the_right_password() {
 /// statements.
 #[tokio::test]
 async fn shards_start_on_a_distant_server() {
-    let Some(server) = Postgres::start().await else { return };
+    let server = Postgres::database().await;
     let proxy = Proxy::before(([127, 0, 0, 1], server.port).into()).await;
     proxy.delay_responses(Duration::from_millis(120));
-    let setup = nodes(1).set("store.url", &Postgres::url_at(proxy.address.port())).set("store.timeout", "300ms");
+    let setup = nodes(1).set("store.url", &server.url_at(proxy.address.port())).set("store.timeout", "300ms");
     let (cluster, counters, _) = start(setup, PLAIN, DURABLE).await;
     assert_eq!(eventually(&counters, add("ada", 0)).await, 0);
     until("concurrent queries to succeed", async || {
@@ -68,18 +68,16 @@ async fn shards_start_on_a_distant_server() {
 
 #[tokio::test]
 async fn nodes_work_behind_pgbouncer_at_the_strictest_isolation() {
-    let Some(server) = Postgres::with("fsync = off\ndefault_transaction_isolation = serializable").await else {
-        return;
-    };
-    let Some((_bouncer, port)) = server.bouncer().await else { return };
-    let (cluster, counters, _) = start(nodes(2).set("store.url", &Postgres::url_at(port)), PLAIN, DURABLE).await;
+    let server = Postgres::with("fsync = off\ndefault_transaction_isolation = serializable").await;
+    let (_bouncer, port) = server.bouncer().await;
+    let (cluster, counters, _) = start(nodes(2).set("store.url", &server.url_at(port)), PLAIN, DURABLE).await;
     tokio::join!(many_changes(&counters), cluster.move_module("counter/1", "n2"));
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn commit_without_its_synchronous_standby_is_not_acknowledged() {
-    let Some(server) = Postgres::start().await else { return };
+    let server = Postgres::start().await;
     let (_cluster, counters, _) =
         start(nodes(1).set("store.url", &server.url()).set("store.timeout", "2s"), PLAIN, DURABLE).await;
     counters.add(add("ada", 1)).await.unwrap();
@@ -103,7 +101,7 @@ async fn commit_without_its_synchronous_standby_is_not_acknowledged() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn failover_that_loses_commits_is_reported() {
-    let Some(mut primary) = Postgres::start().await else { return };
+    let mut primary = Postgres::start().await;
     let mut standby = primary.standby().await;
     let url = format!("postgres://shop@127.0.0.1:{},127.0.0.1:{}/shop", standby.port, primary.port);
     let (cluster, counters, _) = start(nodes(1).set("store.url", &url), PLAIN, DURABLE).await;
@@ -122,7 +120,7 @@ async fn failover_that_loses_commits_is_reported() {
 
 #[tokio::test]
 async fn rows_that_another_session_has_locked_delay_only_their_own_calls() {
-    let Some(server) = Postgres::start().await else { return };
+    let server = Postgres::database().await;
     let setup = nodes(1).set("store.url", &server.url()).set("metrics.listen", "127.0.0.1:0");
     let (cluster, counters, _) = start(setup, PLAIN, DURABLE).await;
     let add_to_all = || join_all((0..20).map(|key| counters.add(add(&format!("locked-{key}"), 1))));

@@ -69,7 +69,7 @@ async fn restart_with_certificate(server: &mut Postgres, certificate: &str, key:
 #[tokio::test]
 #[ignore = "slow"]
 async fn options_have_the_same_meaning_as_in_libpq() {
-    let Some(mut server) = Postgres::start().await else { return };
+    let mut server = Postgres::start().await;
     server.sql(ROLES).await;
     check(&server, "shop@localhost?sslmode=prefer", "connected over TCP").await;
     check(&server, "shop@localhost?sslmode=require", "use `sslmode=disable`").await;

@@ -41,8 +41,8 @@ async fn sinks(post: &Post, key: &str, number: i64) {
 }
 
 #[tokio::test]
-async fn late_commit_is_not_skipped_and_a_rollback_publishes_nothing() {
-    let Some(server) = Postgres::start().await else { return };
+async fn late_commit_is_not_skipped_and_a_rollback_publishes_nothing_on_postgres() {
+    let server = Postgres::database().await;
     let (post, topic) = books(nodes(2).set("store.url", &server.url())).await;
     let mut connections = JoinSet::new();
     let mut slow = connect(&server.url(), &mut connections).await;
@@ -66,8 +66,8 @@ async fn late_commit_is_not_skipped_and_a_rollback_publishes_nothing() {
 }
 
 #[tokio::test]
-async fn events_of_one_key_arrive_in_the_order_of_their_commits() {
-    let Some(server) = Postgres::start().await else { return };
+async fn events_of_one_key_arrive_in_the_order_of_their_commits_on_postgres() {
+    let server = Postgres::database().await;
     let (post, topic) = books(nodes(1).set("store.url", &server.url())).await;
     server.sql("CREATE TABLE books AS SELECT 0::bigint AS last; GRANT ALL ON books TO shop").await;
     let write = async || {
@@ -84,7 +84,7 @@ async fn events_of_one_key_arrive_in_the_order_of_their_commits() {
     join_all((0..4).map(|_| write())).await;
     sinks(&post, "ada", 100).await;
 
-    let other = Postgres::start().await.unwrap();
+    let other = Postgres::database().await;
     let (_stranger, _) = books(nodes(1).set("store.url", &other.url())).await;
     let mut connections = JoinSet::new();
     let elsewhere = connect(&other.url(), &mut connections).await;

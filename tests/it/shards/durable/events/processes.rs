@@ -103,9 +103,7 @@ async fn check(engine: Engine, crashes: usize) {
 }
 
 async fn check_postgres(crashes: usize) {
-    if let Some(server) = Postgres::start().await {
-        check(Engine::Postgres(server), crashes).await;
-    }
+    check(Engine::Postgres(Postgres::database().await), crashes).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

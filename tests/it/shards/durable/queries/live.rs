@@ -177,8 +177,8 @@ async fn streams_continue_through_a_crash_and_an_outage(engine: Engine) {
 }
 
 #[tokio::test]
-async fn streams_receive_a_commit_whose_response_never_arrived() {
-    let Some(server) = Postgres::start().await else { return };
+async fn streams_receive_a_commit_whose_response_never_arrived_on_postgres() {
+    let server = Postgres::database().await;
     let (setup, proxy) = behind_store_proxy(&server).await;
     let (_cluster, cards, rig) = start_cards(setup.set("store.timeout", "2s"), indexed).await;
     let queries = rig.queries("n1").await;

@@ -94,8 +94,8 @@ async fn check_conflicts_share_batches(engine: &Engine, cluster: &TestCluster, c
 }
 
 #[tokio::test]
-async fn claim_survives_a_lost_response_and_waits_for_other_sessions_outside_its_batch() {
-    let Some(server) = Postgres::start().await else { return };
+async fn claim_survives_a_lost_response_and_waits_for_other_sessions_outside_its_batch_on_postgres() {
+    let server = Postgres::database().await;
     let (setup, proxy) = behind_store_proxy(&server).await;
     let (session, connection) = tokio_postgres::connect(&server.url(), NoTls).await.unwrap();
     tokio::runtime::Handle::current().spawn(connection);

@@ -291,10 +291,10 @@ async fn one_trace_follows_a_saga_to_its_last_step() {
 
 /// When such a commit is retried, its outbox entry is already gone, which looks the same as a duplicate delivery.
 #[tokio::test]
-async fn reply_arrives_once_when_the_response_to_a_commit_is_lost() {
-    let Some(server) = Postgres::start().await else { return };
+async fn reply_arrives_once_when_the_response_to_a_commit_is_lost_on_postgres() {
+    let server = Postgres::start().await;
     let proxy = outpost_tests::proxy::Proxy::before(([127, 0, 0, 1], server.port).into()).await;
-    let steps = Steps::start(nodes(1).set("store.url", &Postgres::url_at(proxy.address.port())), Program::PLAIN).await;
+    let steps = Steps::start(nodes(1).set("store.url", &server.url_at(proxy.address.port())), Program::PLAIN).await;
     let hold = "
         CREATE TABLE held (name text); GRANT ALL ON held TO shop;
         CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
