@@ -42,10 +42,12 @@ impl Engine {
     }
 
     fn nodes(&self, count: usize) -> Setup {
-        nodes(count)
-            .set("store.url", &self.url())
-            .set("cluster.lease_duration", "2s")
-            .set("metrics.listen", "127.0.0.1:0")
+        nodes(count).set("store.url", &self.url()).set("metrics.listen", "127.0.0.1:0")
+    }
+
+    /// Returns a setup for a test that stops a node. Its short lease speeds up failovers, but can expire under load.
+    fn mortal_nodes(&self, count: usize) -> Setup {
+        self.nodes(count).set("cluster.lease_duration", "2s")
     }
 
     /// Runs statements in one transaction. For a single query, returns the rows with columns separated by `|`.
@@ -139,7 +141,7 @@ async fn page(cluster: &TestCluster) -> Vec<StoredEntity> {
 
 /// INV-12.
 async fn crash_loses_no_change_and_no_response(engine: Engine) {
-    let (mut cluster, counters, _) = start(engine.nodes(2), PLAIN, DURABLE).await;
+    let (mut cluster, counters, _) = start(engine.mortal_nodes(2), PLAIN, DURABLE).await;
     cluster.move_module("counter", "n2").await;
     let once = async |step, id: &str| counters.add(with_id(step, id)).await.unwrap().get_ref().value;
     for number in 0..100 {
@@ -172,7 +174,7 @@ async fn rejected_write_does_not_fail_its_batch(engine: Engine) {
 
 /// INV-11.
 async fn restore_is_detected_at_runtime_and_startup(engine: Engine) {
-    let (mut cluster, counters, _) = start(engine.nodes(1), PLAIN, DURABLE).await;
+    let (mut cluster, counters, _) = start(engine.mortal_nodes(1), PLAIN, DURABLE).await;
     let loss_after = async |cluster: &TestCluster, at_ms: u64| {
         let loss = |view: &_| {
             module(view, "counter")?.state_loss.clone().filter(|it| it.at_ms > at_ms).ok_or_else(String::new)
@@ -200,7 +202,7 @@ async fn restore_is_detected_at_runtime_and_startup(engine: Engine) {
 async fn sleeping_reminders_wait_in_the_store_and_fire_once(engine: Engine) {
     // Enough overdue reminders to fill several pages.
     const SOON: usize = 200;
-    let (mut cluster, counters, rig) = start(engine.nodes(1), PLAIN, STORED).await;
+    let (mut cluster, counters, rig) = start(engine.mortal_nodes(1), PLAIN, STORED).await;
     let remind = |key: String, after_ms| {
         let later = Later { step: Some(Box::new(add(&key, 1))), after_ms, every_ms: 0 };
         counters.add(Step { later: Some(Box::new(later)), ..add(&key, 0) })
@@ -241,7 +243,7 @@ async fn older_program_refuses_a_newer_state_and_a_newer_one_upgrades_an_older(e
             counter
         })
     };
-    let mut cluster = engine.nodes(1).start(program).await;
+    let mut cluster = engine.mortal_nodes(1).start(program).await;
     let mut restart = async |new| {
         is_new.store(new, SeqCst);
         cluster.stop("n1").await;
@@ -338,7 +340,7 @@ async fn deleted_file_is_not_treated_as_empty_store() {
 #[tokio::test]
 async fn nothing_is_acknowledged_into_a_deleted_log_and_its_commits_are_rescued() {
     let engine = Engine::sqlite();
-    let (mut cluster, counters, _) = start(engine.nodes(1).set("store.timeout", "300ms"), PLAIN, DURABLE).await;
+    let (mut cluster, counters, _) = start(engine.mortal_nodes(1).set("store.timeout", "300ms"), PLAIN, DURABLE).await;
     counters.add(add("ada", 1)).await.unwrap();
     let Engine::Sqlite(dir) = &engine else { return };
     std::fs::remove_file(dir.path().join("store.db-wal")).unwrap();
@@ -352,7 +354,7 @@ async fn nothing_is_acknowledged_into_a_deleted_log_and_its_commits_are_rescued(
 #[tokio::test]
 async fn lone_node_that_starts_on_another_store_does_not_look_healthy() {
     let engine = Engine::sqlite();
-    let (mut cluster, _, _) = start(engine.nodes(1), PLAIN, STORED).await;
+    let (mut cluster, _, _) = start(engine.mortal_nodes(1), PLAIN, STORED).await;
     cluster.stop("n1").await;
     engine.sql("UPDATE outpost_store SET id = 'other'").await;
     cluster.restart("n1").await;

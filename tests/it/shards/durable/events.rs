@@ -93,7 +93,7 @@ fn notes(key: &str, notes: u32) -> Batch {
 
 async fn events_arrive_once_and_in_order_through_moves_a_split_and_a_crash(engine: Engine) {
     const KEYS: usize = 24;
-    let mut post = Post::start(engine.nodes(3).voters(1)).await;
+    let mut post = Post::start(engine.mortal_nodes(3).voters(1)).await;
     let sources = post.sources.clone();
     let responded = watch::Sender::new(0_usize);
     let publish = async |key: usize| {
@@ -171,7 +171,7 @@ async fn delivery_that_the_store_lost_is_repeated_by_a_node_that_lost_nothing(en
 }
 
 async fn dead_letter_blocks_only_the_later_events_of_its_key(engine: Engine) {
-    let mut post = Post::start(engine.nodes(1).set("delivery.max_attempts", "3")).await;
+    let mut post = Post::start(engine.mortal_nodes(1).set("delivery.max_attempts", "3")).await;
     post.desk.refused().extend([("ada".to_owned(), 2), ("eve".to_owned(), 1)]);
     for key in ["ada", "eve", "bob"] {
         post.publish(key, 3).await;
@@ -264,7 +264,7 @@ async fn repeated_delivery_changes_no_durable_entity(engine: Engine) {
 }
 
 async fn transfers_in_all_directions_keep_the_sum(engine: Engine) {
-    let mut cluster = engine.nodes(2).start(wallets::app).await;
+    let mut cluster = engine.mortal_nodes(2).start(wallets::app).await;
     let wallets: WalletHandle = cluster.handle("n1");
     let owners = ["ada", "bob"];
     for owner in owners {
@@ -324,7 +324,7 @@ async fn subscriber_that_is_down_costs_no_attempt() {
 #[tokio::test]
 async fn shard_that_is_down_delays_no_call_for_another_shard() {
     let engine = Engine::sqlite();
-    let mut post = Post::start(engine.nodes(1)).await;
+    let mut post = Post::start(engine.mortal_nodes(1)).await;
     let sink = wait_serving(&post.cluster, "sink", |_| true).await;
     post.cluster.stop("n1").await;
     engine.sql("UPDATE outpost_fence SET owner = 'another-cluster' WHERE shard = 'sink/0'").await;
@@ -501,7 +501,7 @@ async fn committed_error_of_a_plain_service_ends_the_delivery() {
 #[ignore = "slow"]
 async fn call_that_keeps_losing_the_node_of_its_receiver_becomes_a_dead_letter() {
     let engine = Engine::sqlite();
-    let mut post = Post::start(engine.nodes(2).voters(1)).await;
+    let mut post = Post::start(engine.mortal_nodes(2).voters(1)).await;
     post.cluster
         .apply(
             "[module.source]\npin = { node = 'n1', reason = 'a test' }\n[module.journal]\nkind = 'exclusive'\npin = { \

@@ -61,7 +61,7 @@ async fn lost_change_is_not_confirmed_from_the_response_cache(engine: Engine) {
 
 /// INV-20.
 async fn node_on_a_copy_of_the_store_hosts_nothing(engine: Engine) {
-    let (mut cluster, counters, _) = start(engine.nodes(1), PLAIN, DURABLE).await;
+    let (mut cluster, counters, _) = start(engine.mortal_nodes(1), PLAIN, DURABLE).await;
     counters.add(add("ada", 1)).await.unwrap();
     // Nothing is written between the copy and the start of the node, so the two databases have the same contents.
     let copy = engine.copy().await;

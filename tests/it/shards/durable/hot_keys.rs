@@ -10,7 +10,7 @@ on_both_engines!(
 const UNCONFIRMED: &str = "unknown commit-unconfirmed";
 
 async fn concurrent_changes_share_commits_and_a_failing_method_only_undoes_its_own(engine: Engine) {
-    let (mut cluster, counters, _) = start(engine.nodes(1), PLAIN, DURABLE).await;
+    let (mut cluster, counters, _) = start(engine.mortal_nodes(1), PLAIN, DURABLE).await;
     cluster.store().slow(Duration::from_millis(100));
     // The nested call has no key, so these methods fail after they have changed the counter.
     let failing = Step { first: 1000, then: Some(Box::default()), ..add("ada", 1) };

@@ -27,7 +27,7 @@ fn with_key(step: Step, key: &str) -> Request<Step> {
 }
 
 async fn retry_after_a_crash_takes_effect_once(engine: Engine) {
-    let (mut cluster, counters, _) = start(engine.nodes(2), PLAIN, STORED).await;
+    let (mut cluster, counters, _) = start(engine.mortal_nodes(2), PLAIN, STORED).await;
     cluster.move_module("counter", "n2").await;
     let calls = async || {
         let by_id = call(&counters, with_id(add("ada", 1), "id")).await.unwrap();

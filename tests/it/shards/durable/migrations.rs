@@ -248,7 +248,7 @@ async fn node_refuses_a_database_of_0_2_and_changes_nothing(engine: Engine) {
 
 /// Rolling back an application leaves its migrations in place.
 async fn node_serves_on_a_newer_schema(engine: Engine) {
-    let (mut cluster, counters, _) = start(engine.nodes(1), PLAIN, DURABLE).await;
+    let (mut cluster, counters, _) = start(engine.mortal_nodes(1), PLAIN, DURABLE).await;
     counters.add(add("ada", 1)).await.unwrap();
     cluster.stop("n1").await;
     let mut migration = "UPDATE outpost_store SET schema_version = 1000".to_owned();

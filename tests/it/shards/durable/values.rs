@@ -24,7 +24,7 @@ fn documented_query(engine: &Engine) -> &'static str {
 async fn value_is_read_back_equal_or_refused_and_sql_sees_it(engine: Engine) {
     let wallets = ClosureEntities::<Money>::default();
     let shared = wallets.clone();
-    let mut cluster = engine.nodes(1).start(move || app(shared.module("wallets"))).await;
+    let mut cluster = engine.mortal_nodes(1).start(move || app(shared.module("wallets"))).await;
     wait_serving(&cluster, "wallets", |_| true).await;
     let odd =
         Money { free: 500, note: "\0\\u0000'".to_owned(), rates: vec![1e16, f64::MAX, 0.1 + 0.2], large: u128::MAX };

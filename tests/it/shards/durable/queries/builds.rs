@@ -43,7 +43,7 @@ async fn change_some(cards: &CardClient, model: &mut Model, round: usize) {
 }
 
 async fn index_is_correct_after_every_deployment(engine: Engine) {
-    let (mut cluster, cards, rig) = start_cards(engine.nodes(1), unindexed).await;
+    let (mut cluster, cards, rig) = start_cards(engine.mortal_nodes(1), unindexed).await;
     let mut model = fill(&cards, "", 30).await;
     let reminder = Op::Remind(Duration::from_secs(3600), vec![Op::Visit]);
     cards.edit("29", &[push("kept"), reminder]).await.unwrap();
@@ -81,7 +81,7 @@ async fn index_is_correct_after_every_deployment(engine: Engine) {
 }
 
 async fn build_that_is_held_up_survives_a_split_and_moves(engine: Engine) {
-    let (mut cluster, cards, rig) = start_cards(engine.nodes(1), unindexed).await;
+    let (mut cluster, cards, rig) = start_cards(engine.mortal_nodes(1), unindexed).await;
     // Each shard has more entities than a sweep reads at once.
     let mut model = fill(&cards, "", 1300).await;
     let twins = ["twin-a", "twin-b"];
@@ -132,7 +132,7 @@ async fn build_that_is_held_up_survives_a_split_and_moves(engine: Engine) {
 }
 
 async fn one_shard_on_an_older_version_takes_the_index_offline(engine: Engine) {
-    let (mut cluster, cards, rig) = start_cards(engine.nodes(2), indexed).await;
+    let (mut cluster, cards, rig) = start_cards(engine.mortal_nodes(2), indexed).await;
     cluster.move_module("cards", "n1").await;
     let mut model = fill(&cards, "", 30).await;
     let queries = rig.queries("n1").await;

@@ -22,7 +22,7 @@ async fn watchers_with_different_upgrades_do_not_share_pages(engine: Engine) {
 }
 
 async fn rows_follow_the_transactions_of_their_entity(engine: Engine) {
-    let (mut cluster, cards, rig) = start_cards(engine.nodes(1), unindexed).await;
+    let (mut cluster, cards, rig) = start_cards(engine.mortal_nodes(1), unindexed).await;
     let queries = rig.queries("n1").await;
     check_own_writes(&cards, &queries).await;
     check_limits(&cards, &queries).await;

@@ -129,7 +129,7 @@ async fn prefix_is_deleted_in_every_module_until_it_is_released(engine: Engine) 
 }
 
 async fn deletion_continues_after_a_crash(engine: Engine) {
-    let (mut cluster, cards, rig) = start_with_counter(engine.nodes(2)).await;
+    let (mut cluster, cards, rig) = start_with_counter(engine.mortal_nodes(2)).await;
     let Reader { queries, deleter, .. } = rig.reader("n1").await;
     let neighbors = populate(&cluster, "other/", 2).await;
     let before = row_counts(&engine).await;
@@ -225,7 +225,7 @@ async fn hook_waits_for_a_step_without_a_deadline(engine: Engine) {
 
 /// Starts a cluster in the middle of a rollout, in which only `n2` has the hook.
 async fn start_adding_hook(engine: &Engine) -> (TestCluster, CardClient, Arc<CardRig>) {
-    let (mut cluster, cards, rig) = start_cards(engine.nodes(1), indexed).await;
+    let (mut cluster, cards, rig) = start_cards(engine.mortal_nodes(1), indexed).await;
     rig.deploy("1.1.0", fixture::with_delete_hook);
     cluster.add("n2").await;
     (cluster, cards, rig)
@@ -285,7 +285,7 @@ async fn hook_reads_the_rows_of_its_entity(engine: Engine) {
 }
 
 async fn failing_hook_is_reported_and_retried_after_a_crash(engine: Engine) {
-    let (mut cluster, cards, rig) = start_cards(engine.nodes(2), fixture::with_delete_hook).await;
+    let (mut cluster, cards, rig) = start_cards(engine.mortal_nodes(2), fixture::with_delete_hook).await;
     let Reader { queries, deleter, .. } = rig.reader("n1").await;
     cluster.move_module("cards", "n2").await;
     let model = fill(&cards, "acme/", 90).await;
@@ -332,7 +332,7 @@ async fn deploy(cluster: &mut TestCluster, rig: &Arc<CardRig>, has_counter: bool
 }
 
 async fn deletion_covers_modules_that_are_added_later_or_return_after_a_rollback(engine: Engine) {
-    let (mut cluster, _, rig) = start_cards(engine.nodes(1), indexed).await;
+    let (mut cluster, _, rig) = start_cards(engine.mortal_nodes(1), indexed).await;
     rig.reader("n1").await.deleter.delete("old/").await.unwrap();
 
     deploy(&mut cluster, &rig, true).await;

@@ -19,7 +19,7 @@ async fn schedule(cards: &CardClient) -> Model {
 }
 
 async fn sleeping_entity_expires_along_with_its_entries_and_rows(engine: Engine) {
-    let (mut cluster, cards, rig) = start_cards(engine.nodes(1), indexed).await;
+    let (mut cluster, cards, rig) = start_cards(engine.mortal_nodes(1), indexed).await;
     let mut model = schedule(&cards).await;
     cards.edit("0", &[push("line")]).await.unwrap();
     cluster.kill("n1");

@@ -143,7 +143,7 @@ async fn check_watchers(cards: &CardClient, queries: &Queries<Card>, top: i64) {
 }
 
 async fn streams_continue_through_a_crash_and_an_outage(engine: Engine) {
-    let (mut cluster, cards, rig) = start_cards(engine.nodes(2).set("store.timeout", "2s"), indexed).await;
+    let (mut cluster, cards, rig) = start_cards(engine.mortal_nodes(2).set("store.timeout", "2s"), indexed).await;
     cluster.move_module("cards", "n2").await;
     let queries = rig.queries("n1").await;
     let mut follower = queries.follow(LINES, "room", None);

@@ -165,7 +165,7 @@ async fn watcher_sees_rows_change_leave_and_lose_their_entity(engine: Engine) {
 }
 
 async fn index_is_correct_after_every_deployment(engine: Engine) {
-    let (mut cluster, cards, rig) = start_cards(engine.nodes(1), unindexed).await;
+    let (mut cluster, cards, rig) = start_cards(engine.mortal_nodes(1), unindexed).await;
     // The sweep needs several chunks for these rows, and for their lists, of which there are fewer.
     let rows: Vec<Op> = (0..600).map(|n| if n % 4 == 0 { push("") } else { push(&n.to_string()) }).collect();
     cards.edit("ada", &rows).await.unwrap();
@@ -206,7 +206,7 @@ async fn index_is_correct_after_every_deployment(engine: Engine) {
 }
 
 async fn build_passes_a_busy_entity_and_survives_a_crash(engine: Engine) {
-    let (mut cluster, cards, rig) = start_cards(engine.nodes(1), |it| it).await;
+    let (mut cluster, cards, rig) = start_cards(engine.mortal_nodes(1), |it| it).await;
     cards.edit("ada", &vec![push("busy"); 300]).await.unwrap();
     // This row cannot be indexed, so the sweep keeps starting over.
     cards.edit("bob", &[push(&"x".repeat(2000))]).await.unwrap();
@@ -261,7 +261,7 @@ async fn query_gives_up_on_too_many_entries_of_deleted_entities(engine: Engine) 
 }
 
 async fn index_stays_correct_through_crashes_and_rebuilds(engine: Engine) {
-    let (mut cluster, cards, rig) = start_cards(engine.nodes(3), with_text).await;
+    let (mut cluster, cards, rig) = start_cards(engine.mortal_nodes(3), with_text).await;
     let written = Cell::new(0);
     let is_done = Cell::new(false);
     let write = async |key: &str| {

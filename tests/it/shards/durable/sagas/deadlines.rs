@@ -139,7 +139,7 @@ async fn advancing_the_clock_expires_deadlines() {
 #[tokio::test]
 async fn call_that_was_running_during_a_crash_is_not_reported_as_failed() {
     let engine = Engine::sqlite();
-    let mut steps = Steps::start(engine.nodes(1), Program::PLAIN).await;
+    let mut steps = Steps::start(engine.mortal_nodes(1), Program::PLAIN).await;
     let calls = [LedgerCall::apply(&hanging(task("durable"))), ProviderCall::charge(&hanging(task("plain")))];
     steps.send("ada", calls.map(replied)).await;
     steps.rig.latch.reached(2).await;

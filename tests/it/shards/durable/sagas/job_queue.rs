@@ -13,7 +13,7 @@ async fn visit(steps: &Steps, node: &str, path: &str) -> String {
 }
 
 async fn enqueued_call_survives_a_crash(engine: Engine) {
-    let mut steps = Steps::start(engine.nodes(1), ENQUEUING).await;
+    let mut steps = Steps::start(engine.mortal_nodes(1), ENQUEUING).await;
     steps.cluster.pause(MAIL).await;
     let response = visit(&steps, "n1", "/mail/welcome").await;
     assert!(response.contains("enqueued"), "{response}");
