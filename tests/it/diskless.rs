@@ -112,7 +112,6 @@ async fn frozen_cluster_changes_nothing_and_joins_its_successor() {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
 async fn cluster_with_a_short_lease_survives_the_crash_of_its_leader() {
     let database = Postgres::database().await;
     let mut deployment = Deployment::new(&database.url());
@@ -130,6 +129,20 @@ async fn cluster_with_a_short_lease_survives_the_crash_of_its_leader() {
     eprintln!("served {:?} after the crash", killed_at.elapsed());
     assert_eq!(deployment.settled(others[0], 2, 1).await.era, 1);
     assert_eq!(deployment.count_in_logs(RESTARTING), 0);
+}
+
+#[tokio::test]
+async fn cluster_restarts_with_its_data_after_all_nodes_crash() {
+    let database = Postgres::database().await;
+    let mut deployment = Deployment::new(&database.url());
+    deployment.set(LEASE_DURATION, "3s");
+    let crashed = deployment.start(2).await;
+    deployment.add(crashed[0], "ada", 7).await.unwrap();
+    deployment.kill(&crashed).await;
+
+    let next = deployment.start(1).await[0];
+    assert_eq!(deployment.get(next, "ada").await.unwrap(), 7);
+    assert_eq!(deployment.settled(next, 1, 1).await.era, 2);
 }
 
 #[tokio::test]
@@ -411,7 +424,6 @@ async fn cluster_without_its_database_is_not_replaced_and_only_stops_what_depend
 }
 
 #[tokio::test]
-#[ignore = "slow"]
 async fn running_cluster_repairs_a_record_that_the_database_has_rolled_back() {
     let mut database = Postgres::start().await;
     let mut deployment = Deployment::new(&database.url());
