@@ -275,7 +275,7 @@ async fn replacing_all_nodes_at_once_loses_nothing() {
     let (_bouncer, port) = database.bouncer().await;
     let mut deployment = Deployment::new(&database.url_at(port));
     deployment.set(LEASE_DURATION, "2s");
-    let rounds = crate::histories::scaled(6, 100);
+    let rounds = outpost_tests::scaled(6, 100);
     let mut running = deployment.start(3).await;
     let traffic = deployment.start_traffic();
     let split = SplitRequest { module: "counter/0".to_owned(), into: 2, ..SplitRequest::default() };

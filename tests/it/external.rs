@@ -9,7 +9,7 @@ use outpost_testkit::{Setup, TestCluster, until, view::module, within};
 use outpost_tests::{
     ScriptedService, app,
     authority::{self, Authority},
-    cluster::nodes,
+    cluster::{nodes, why},
     deliveries::{
         self, Ledger,
         v1::{self as delivery, DeliveriesHandle, Work},
@@ -21,6 +21,7 @@ use outpost_tests::{
     ports, relay, scrape, store,
     stranger::{GRPC, H2Client, envelope},
     v1::{Ask, Deed, KindsHandle, RelayHandle, kinds_server::KindsServer},
+    verdict,
 };
 use prost::Message as _;
 use prost_types::{FileDescriptorSet, field_descriptor_proto::Type};
@@ -29,8 +30,6 @@ use tonic::{
     transport::{Certificate, Server, ServerTlsConfig},
 };
 use tonic_health::ServingStatus;
-
-use crate::versions::why;
 
 /// Returns a program in which `kinds` is external.
 pub(crate) fn without_code() -> App {
@@ -44,11 +43,6 @@ pub(crate) fn calling(address: &str) -> Setup {
 
 fn ask(deed: Deed) -> Ask {
     Ask { deed: deed.into(), count: 2, ..Ask::default() }
-}
-
-pub(crate) fn verdict(status: &Status) -> (Code, &str, &str) {
-    let field = |name| status.metadata().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    (status.code(), field("outpost-reason"), field("outpost-outcome"))
 }
 
 pub(crate) async fn explains(cluster: &TestCluster, name: &str, text: &str) {

@@ -25,7 +25,7 @@ async fn call_survives_failover_with_default_settings() {
     // The first call may be sent before the broken connection is detected. Its outcome is unknown, so the node does not
     // retry it.
     match call().await {
-        Err(status) if crate::external::verdict(&status).1 == "connection-lost" => call().await,
+        Err(status) if outpost_tests::verdict(&status).1 == "connection-lost" => call().await,
         response => response,
     }
     .unwrap();

@@ -1,38 +1,17 @@
 //! Tests for the JSON API. Interoperability with the official Connect clients is tested by `tests/e2e/connect.sh`.
 
-use std::net::SocketAddr;
-
-use bytes::Bytes;
 use http::Response;
-use http_body_util::{BodyExt as _, Full};
-use hyper_util::rt::TokioIo;
 use outpost::{App, ConfigSources};
-use outpost_testkit::within;
-use outpost_tests::{ScriptedService, cluster::nodes, library, stranger::H2Client};
+use outpost_tests::{
+    ScriptedService,
+    cluster::nodes,
+    json::{JSON, STREAM, envelope, send},
+    library,
+    stranger::H2Client,
+};
 use serde_json::{Value, json};
 
-pub(crate) const JSON: (&str, &str) = ("content-type", "application/json");
-pub(crate) const STREAM: (&str, &str) = ("content-type", "application/connect+json");
 const UNARY: &str = "POST /kinds.v1.Kinds/Unary";
-
-/// Sends a request over HTTP/1.1. Dropping the future closes the connection.
-pub(crate) async fn send(to: SocketAddr, line: &str, headers: &[(&str, &str)], body: &str) -> Response<String> {
-    let socket = TokioIo::new(tokio::net::TcpStream::connect(to).await.unwrap());
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(socket).await.unwrap();
-    let mut tasks = tokio::task::JoinSet::new();
-    tasks.spawn(connection);
-    let (verb, path) = line.split_once(' ').unwrap();
-    let request = headers.iter().fold(http::Request::builder().method(verb).uri(path), |request, (name, value)| {
-        request.header(*name, value.as_bytes())
-    });
-    let response = sender.send_request(request.body(Full::<Bytes>::from(body.to_owned())).unwrap());
-    let (head, body) = within(line, response).await.unwrap().into_parts();
-    Response::from_parts(head, String::from_utf8_lossy(&body.collect().await.unwrap().to_bytes()).into_owned())
-}
-
-pub(crate) fn envelope(flags: u8, json: &str) -> String {
-    String::from_utf8(vec![flags, 0, 0, 0, json.len().try_into().unwrap()]).unwrap() + json
-}
 
 fn error(response: &Response<String>) -> String {
     let error: Value = serde_json::from_str(response.body()).unwrap();

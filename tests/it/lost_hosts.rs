@@ -9,10 +9,9 @@ use outpost_tests::{
         self, Ledger,
         v1::{Deed, DeliveriesHandle, Work},
     },
+    verdict,
 };
 use tonic::Code;
-
-use crate::external::verdict;
 
 /// Starts one node that acts as leader and caller, and three hosts that use the given placement rules.
 async fn start(rules: &str, hosts: usize) -> (TestCluster, Arc<Ledger>) {

@@ -19,6 +19,7 @@ mod histories;
 mod ingress;
 mod jobs;
 mod json;
+mod linear;
 mod lost_hosts;
 mod majority;
 mod metrics;

@@ -14,10 +14,11 @@ use outpost_tests::{
     load::Load,
     scrape,
     v1::{self, Ask, KindsHandle},
+    verdict,
 };
 use tonic::Code;
 
-use crate::external::{explains, verdict};
+use crate::external::explains;
 
 /// Starts `Deliveries` as a pool with the given rules. Every node except `n1` is labeled as having a GPU.
 async fn pool(setup: Setup, rules: &str) -> (TestCluster, DeliveriesHandle, Arc<Ledger>) {

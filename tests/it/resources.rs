@@ -7,11 +7,10 @@ use outpost_tests::{
     collector::Collector,
     resources::{Database, app},
     scrape::{self, scrape},
+    traces::{exporting, stop},
 };
 use tonic::{Code, transport::Server};
 use wallets::v1::{DepositRequest, HoldId, HoldRequest, WalletHandle, wallet_client::WalletClient};
-
-use crate::traces::{exporting, stop};
 
 #[tokio::test]
 async fn workers_share_node_resource_and_move() {

@@ -22,10 +22,10 @@ use outpost::{
 use outpost_proto::admin::v1::{Cluster, TopRequest};
 use outpost_testkit::until;
 use outpost_tests::{
-    cluster::{Setup, TestCluster, add_with_override, allow, module, nodes, refusal_of},
+    cluster::{Setup, TestCluster, add_with_override, allow, module, nodes, refusal_of, why},
     keyed::{
         self, CounterControls, IdleCounter,
-        v1::{Count, CounterHandle, Step, counter_server::Counter},
+        v1::{CounterHandle, Step, counter_server::Counter},
     },
     scrape::probe,
     v1::{
@@ -35,8 +35,6 @@ use outpost_tests::{
 };
 use serde::{Deserialize, Serialize};
 use tonic::{Code, Request, Response, Status};
-
-use crate::versions::why;
 
 type Amounts<T> = State<SerdeState<BTreeMap<String, T>>>;
 
@@ -56,20 +54,6 @@ impl<T: EntityState> Relay for Carts<T> {
 
 fn carts<T: EntityState>() -> Module {
     Module::new("carts", |amounts: Amounts<T>| async { Ok::<_, BoxError>(RelayServer::new(Carts(amounts))) })
-}
-
-/// A stub service for modules that only need to start.
-pub(crate) struct Unserved;
-
-#[tonic::async_trait]
-impl Counter for Unserved {
-    async fn add(&self, _: Request<Step>) -> Result<Response<Count>, Status> {
-        Err(Status::unimplemented("no test calls this version"))
-    }
-
-    async fn get(&self, _: Request<Step>) -> Result<Response<Count>, Status> {
-        Err(Status::unimplemented("no test calls this version"))
-    }
 }
 
 /// Returns a later version of module `counter`, whose entities are a `T`.

@@ -9,12 +9,9 @@ mod workload;
 use futures_util::future::join_all;
 use outpost_proto::admin::v1::EntitiesRequest;
 use outpost_testkit::until;
-use outpost_tests::{postgres::Postgres, sagas::journal};
+use outpost_tests::{postgres::Postgres, sagas::journal, scaled};
 
-use crate::histories::{
-    cluster::{FaultyCluster, NODES},
-    scaled,
-};
+use crate::histories::cluster::{FaultyCluster, NODES};
 use audit::Audit;
 use workload::Workload;
 

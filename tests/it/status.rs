@@ -9,13 +9,11 @@ use outpost_tests::{
     closures::ClosureEntities,
     cluster::{TestCluster, module},
     keyed::{
-        CounterControls, counter,
+        CounterControls, Unserved, counter,
         v1::{CounterHandle, Step, counter_server::CounterServer},
     },
     processes::{Fleet, START},
 };
-
-use crate::rollouts::Unserved;
 
 pub(crate) const UNREACHABLE_STORE: &str = "postgres://shop@127.0.0.1:1/shop?sslmode=disable";
 

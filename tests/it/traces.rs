@@ -6,7 +6,7 @@ use outpost::{App, BoxError, ConfigSources, Handle as _, Module, Trace};
 use outpost_tests::{
     ScriptedService, app,
     authority::Authority,
-    cluster::{Setup, TestCluster, nodes},
+    cluster::nodes,
     collector::Collector,
     deliveries::{
         self,
@@ -14,6 +14,7 @@ use outpost_tests::{
     },
     relay,
     scrape::{get, scrape},
+    traces::{PARENT, TRACE, exporting, stop, traced},
     v1::{Ask, Deed, KindsHandle, RelayHandle, kinds_client::KindsClient, relay_client::RelayClient},
 };
 use shop::v1::{Address, Card, CartAddRequest, CartHandle, PlaceOrderRequest, checkout_client::CheckoutClient};
@@ -22,33 +23,6 @@ use tonic::{
     transport::{Identity, Server, ServerTlsConfig},
 };
 use tracing_subscriber::{layer::SubscriberExt as _, util::SubscriberInitExt as _};
-
-pub(crate) const TRACE: &str = "000102030405060708090a0b0c0d0e0f";
-pub(crate) const PARENT: &str = "00000000000000aa";
-
-pub(crate) fn traced<T>(message: T, flags: &str) -> Request<T> {
-    let mut request = Request::new(message);
-    for (key, value) in
-        [("traceparent", &*format!("00-{TRACE}-{PARENT}-{flags}")), ("tracestate", "a=b"), ("baggage", "c=d")]
-    {
-        request.metadata_mut().insert(key, value.parse().unwrap());
-    }
-    request
-}
-
-pub(crate) fn exporting(count: usize, collector: &Collector, sampler: &str) -> Setup {
-    nodes(count)
-        .set("store.url", "sqlite:{dir}/store.db")
-        .set("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("http://{}", collector.address))
-        .set("OTEL_TRACES_SAMPLER", sampler)
-}
-
-/// Stops all nodes, which flushes their remaining spans to the collector.
-pub(crate) async fn stop(mut cluster: TestCluster) {
-    for name in cluster.node_names().iter().rev() {
-        cluster.stop(name).await;
-    }
-}
 
 #[tokio::test]
 async fn an_order_is_one_trace_through_three_nodes() {

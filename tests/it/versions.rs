@@ -6,10 +6,9 @@ use std::sync::{
 };
 
 use outpost::{App, Module};
-use outpost_proto::admin::v1::ExplainRequest;
 use outpost_tests::{
     ScriptedService,
-    cluster::{Setup, TestCluster, add_with_override, allow, nodes, refusal_of},
+    cluster::{Setup, TestCluster, add_with_override, allow, nodes, refusal_of, why},
     relay,
     v1::kinds_server::KindsServer,
     witness::{self, Book},
@@ -61,11 +60,6 @@ async fn upgraded(setup: Setup) -> (TestCluster, Arc<AtomicBool>) {
         }
     };
     (setup.start_each(app).await, changed)
-}
-
-pub(crate) async fn why(cluster: &TestCluster, module: &str) -> String {
-    let request = ExplainRequest { module: module.to_owned() };
-    format!("{:?}", cluster.any_admin().explain(request).await.unwrap().into_inner())
 }
 
 #[tokio::test]

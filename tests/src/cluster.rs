@@ -6,6 +6,7 @@ use std::{
 };
 
 use outpost::ConfigSources;
+use outpost_proto::admin::v1::ExplainRequest;
 pub use outpost_testkit::{
     Setup, TestCluster, connection,
     view::{exclusive_host, module, serving_hosts},
@@ -94,4 +95,10 @@ pub async fn refusal_of(cluster: &mut TestCluster, node: &str) -> String {
         if refusal.contains("by another process") { Err(refusal) } else { Ok(refusal) }
     })
     .await
+}
+
+/// Returns the explanation of a module's placement.
+pub async fn why(cluster: &TestCluster, module: &str) -> String {
+    let request = ExplainRequest { module: module.to_owned() };
+    format!("{:?}", cluster.any_admin().explain(request).await.expect("failed to explain the placement").into_inner())
 }

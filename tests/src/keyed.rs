@@ -234,3 +234,18 @@ impl Visits for Book {
         Ok(Response::new(stream::iter(owners).boxed()))
     }
 }
+
+/// A stub service for modules that only need to start.
+#[derive(Debug)]
+pub struct Unserved;
+
+#[tonic::async_trait]
+impl v1::counter_server::Counter for Unserved {
+    async fn add(&self, _: Request<Step>) -> Result<Response<Count>, Status> {
+        Err(Status::unimplemented("no test calls this version"))
+    }
+
+    async fn get(&self, _: Request<Step>) -> Result<Response<Count>, Status> {
+        Err(Status::unimplemented("no test calls this version"))
+    }
+}

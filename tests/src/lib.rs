@@ -13,6 +13,7 @@ pub mod errand;
 pub mod frames;
 pub mod history;
 pub mod inventory;
+pub mod json;
 pub mod keyed;
 pub mod library;
 pub mod linear;
@@ -39,6 +40,7 @@ pub mod store;
 pub mod stranger;
 pub mod tally;
 pub mod tokens;
+pub mod traces;
 pub mod witness;
 
 use std::{
@@ -373,4 +375,20 @@ fn app_of_version(version: &'static str, kinds: ScriptedService) -> App {
     App::new("kinds", version)
         .add(Module::new("kinds", kinds).public().stateless())
         .add(Module::new("relay", relay).public().stateless())
+}
+
+/// Returns the code, the reason and the outcome of a failed call.
+#[must_use]
+pub fn verdict(status: &Status) -> (Code, &str, &str) {
+    let field = |name| status.metadata().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    (status.code(), field("outpost-reason"), field("outpost-outcome"))
+}
+
+/// Returns `full` if `TEST_SCALE` asks for the full size, or `small` if it is not set.
+pub fn scaled(small: usize, full: usize) -> usize {
+    match std::env::var("TEST_SCALE").unwrap_or_default().as_str() {
+        "" => small,
+        "full" => full,
+        other => panic!("invalid value `{other}` for `TEST_SCALE`: expected `full`"),
+    }
 }

@@ -1,10 +1,9 @@
 //! Tests that an aborted body is never mistaken for a complete one.
 
 use outpost_testkit::TestCluster;
-use outpost_tests::frames::headers_of;
+use outpost_tests::{frames::headers_of, verdict};
 
 use super::*;
-use crate::external::verdict;
 
 const UPLOAD: &str = "/kinds.v1.Kinds/ClientStream";
 const NO_ERROR: [u8; 4] = [0; 4];

@@ -56,7 +56,7 @@ async fn forwarded_calls_use_host_request_buffer() {
         let hanging = (0..calls).map(|_| handle.unary(hanging(bytes)).boxed());
         let (first, ..) = within("a rejection", futures_util::future::select_all(hanging)).await;
         assert_eq!(
-            crate::external::verdict(&first.unwrap_err()),
+            outpost_tests::verdict(&first.unwrap_err()),
             (Code::ResourceExhausted, "request-buffer-full", "not-executed")
         );
     }

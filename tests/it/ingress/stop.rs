@@ -243,5 +243,5 @@ async fn forwarded_stream_does_not_block_shutdown() {
     let _head = within("the response headers", &mut unread.response).await.unwrap();
     assert_eq!(within("the stop", cluster.stop("n2")).await, StopReport::default());
     let status = responses.message().await.unwrap_err();
-    assert_eq!(crate::external::verdict(&status), (Code::Unavailable, "node-stopping", "unknown"));
+    assert_eq!(outpost_tests::verdict(&status), (Code::Unavailable, "node-stopping", "unknown"));
 }

@@ -9,11 +9,15 @@ use futures_util::StreamExt as _;
 use outpost::{CallInfo, Handle as _, Interceptor, Trace};
 use outpost_proto::admin::v1::TrafficRequest;
 use outpost_testkit::until;
-use outpost_tests::{Marker, collector::Collector, v1::Deed};
+use outpost_tests::{
+    Marker,
+    collector::Collector,
+    traces::{PARENT, TRACE, exporting, stop, traced},
+    v1::Deed,
+};
 use tonic::{Code, IntoRequest as _, Request, Status, transport::Server};
 
 use super::{Fixture, Kinds, Layout, ask, asks};
-use crate::traces::{PARENT, TRACE, exporting, stop, traced};
 
 /// An interceptor that tags requests with its name and records their outcomes. It rejects the request or panics if
 /// there is a metadata key with that name.

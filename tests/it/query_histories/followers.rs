@@ -19,16 +19,14 @@ use outpost_tests::{
         },
     },
     postgres::Postgres,
+    scaled,
 };
 use tokio::time::sleep;
 use tonic::body::Body;
 use tower::ServiceExt as _;
 
 use super::{model::key, start_cluster};
-use crate::histories::{
-    cluster::{Connections, FaultyCluster, call},
-    scaled,
-};
+use crate::histories::cluster::{Connections, FaultyCluster, call};
 
 const ITEMS: usize = 20;
 /// Number of followers that share a connection.

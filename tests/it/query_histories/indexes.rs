@@ -16,6 +16,7 @@ use outpost_tests::{
         },
     },
     postgres::Postgres,
+    scaled,
 };
 use rand::seq::IndexedRandom as _;
 use tokio::time::sleep;
@@ -26,10 +27,7 @@ use super::{
     model::{History, ItemPage, Outcome, RevisionPage, Write, key},
     start_cluster,
 };
-use crate::histories::{
-    cluster::{Connections, FaultyCluster, NODES, call},
-    scaled,
-};
+use crate::histories::cluster::{Connections, FaultyCluster, NODES, call};
 
 const WRITERS: usize = 32;
 const READERS: usize = 4;

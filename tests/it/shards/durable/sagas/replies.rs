@@ -2,8 +2,9 @@
 
 use outpost::commit_anyway;
 
+use outpost_tests::traces::{TRACE, exporting, stop, traced};
+
 use super::*;
-use crate::traces::{TRACE, exporting, stop, traced};
 
 on_both_engines!(
     outcome_depends_on_the_error_and_the_receiver,
