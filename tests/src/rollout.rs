@@ -1,4 +1,4 @@
-//! Generated services for the upgrade and rollback tests in `tests/it/rollouts`.
+//! Generated services for the upgrade and rollback tests in `tests/cluster/rollouts`.
 
 #![allow(
     clippy::allow_attributes_without_reason,

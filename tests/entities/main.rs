@@ -1,0 +1,12 @@
+//! Integration tests for entities, shards, deliveries and the store.
+
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
+
+mod broadcast;
+mod histories;
+mod jobs;
+mod linear;
+mod query_histories;
+mod rooms;
+mod saga_histories;
+mod shards;
