@@ -1,8 +1,6 @@
 # Helpers shared by `.ci/run` and `.ci/slow`: progress output and on-demand tool installation.
 
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never} RUST_BACKTRACE=1
-# CI machines build only once, so incremental artifacts would just fill the disk.
-if [ "${CI:-}" = true ]; then export CARGO_INCREMENTAL=0; fi
 
 tools=$(realpath -m "${CARGO_TARGET_DIR:-target}")/tools
 PATH=$tools/bin:$PATH

@@ -291,7 +291,7 @@ async fn watch_rebuilds_on_edit_and_survives_failed_build() {
     write("main.rs", "fn main() { broken }");
     write("page.txt", "first");
     let mut command = outpost(&["dev", "--watch", "--insecure", "--nodes", "1", "--base-port", BASE]);
-    command.current_dir(&project).env_remove("CARGO_TARGET_DIR").env_remove("RUSTC_WORKSPACE_WRAPPER");
+    command.current_dir(&project).env_remove("CARGO_TARGET_DIR");
     let mut child = command.spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let mut errors = BufReader::new(child.stderr.take().unwrap()).lines();
