@@ -1,4 +1,7 @@
 //! [`Module::entities`], which registers an entity service.
+//!
+//! It is an ordinary factory underneath. It finds the server through an impl that is generated for every `KeyedFoo`, so
+//! applications need neither a macro nor a second way to define a service.
 
 use std::{any::TypeId, marker::PhantomData, sync::Arc};
 

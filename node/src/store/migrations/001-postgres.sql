@@ -39,6 +39,8 @@ CREATE TABLE outpost_positions (
     vacuum_index_cleanup = on, vacuum_truncate = off
 );
 
+-- All modules share this table, so a batch needs only one statement and one fsync, and a new module needs no migration.
+--
 -- State is stored as `text` because `jsonb` rejects some strings and normalizes some numbers. The reduced fill factor
 -- leaves free space in each page, so that updates don't have to touch the indexes.
 CREATE TABLE outpost_entities (
@@ -232,6 +234,7 @@ $$;
 --
 -- Inserting a value that another transaction has inserted would wait for its commit, and the rest of the batch with it.
 -- An advisory lock detects that case without waiting. Values share 2,048 locks, so that the lock table cannot overflow.
+-- Losing a value is a result rather than an error, which would make the node's queue bisect the batch.
 CREATE FUNCTION outpost_claim(_module text, _hash bigint, _key bytea, _names text[], _entries bytea[]) RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -359,6 +362,7 @@ BEGIN
         END LOOP;
     END IF;
 
+    -- One statement would not be measurably faster than this loop, which also decides races between edits of one row.
     IF cardinality(_edit_places) > 0 THEN
         FOR _row IN
             SELECT * FROM unnest(
