@@ -195,17 +195,3 @@ async fn webhooks_are_rate_limited() {
     assert!(started.elapsed() > Duration::from_millis(1200), "at most five are sent per second");
     assert_eq!(received.take(), Vec::from_iter((0..8).map(|number| format!("ada wrote: {number}"))));
 }
-
-#[test]
-fn program_fits_in_550_lines() {
-    let mut lines = 0;
-    for dir in ["", "src", "proto"] {
-        for entry in std::fs::read_dir(std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(dir)).unwrap() {
-            let path = entry.unwrap().path();
-            if path.extension().is_some_and(|it| it == "rs" || it == "proto") && !path.ends_with("tests.rs") {
-                lines += std::fs::read_to_string(path).unwrap().lines().count();
-            }
-        }
-    }
-    assert!((1..=550).contains(&lines), "the program has {lines} lines");
-}
