@@ -16,6 +16,8 @@ use std::{
 };
 
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
+use outpost_core::config::{ConfigSources, Configuration, Settings, default_file, platform};
+use outpost_module::StartError;
 use outpost_proto::{
     describe,
     graph::Graph,
@@ -24,10 +26,8 @@ use outpost_proto::{
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::{
-    config::{ConfigSources, Configuration, Settings, default_file, platform},
-    module::{Program, StartError},
-    node::{Node, app::App, cluster::NodeFailure},
-    observe::export::OtelEnv,
+    module::program::Program,
+    node::{Node, app::App, cluster::NodeFailure, trace_export::OtelEnv},
 };
 
 /// Process exit codes.

@@ -5,19 +5,19 @@
 
 pub use bytes::Bytes;
 pub use inventory;
+pub use outpost_call::call::receivers::HasMethod;
 pub use outpost_proto::v1::Reply as ReplyMessage;
 pub use serde;
 
 /// The return type of a method of tonic's service trait.
 pub type CallResult<T> = Result<tonic::Response<T>, tonic::Status>;
 
-pub use crate::{
+pub use outpost_call::{
     call::route::{Route, box_stream},
     context::{
         descriptors::ServiceDescriptors,
         direct_response::{BoxStream, CallFuture},
     },
-    entity::{EntityServer, EntityService, GeneratedServers, HasMethod, KeyedService, read_entity, write_entity},
     host::{
         encoded::{
             EncodedFuture, EncodedService, ServerSettings, call_encoded, serve_unary, serve_unimplemented,
@@ -25,6 +25,6 @@ pub use crate::{
         },
         local::Direct,
     },
-    module::{DirectAccess, Limits, built},
-    state::time_text,
 };
+pub use outpost_entity::{EntityServer, EntityService, GeneratedServers, KeyedService, read_entity, write_entity};
+pub use outpost_module::{DirectAccess, Limits, built, state::time_text};

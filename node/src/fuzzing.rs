@@ -3,8 +3,17 @@
 //! Each target accepts arbitrary bytes and panics if an invariant is violated. This module is only compiled for tests
 //! and by `cargo fuzz`; see `tests/fuzz/README.md`.
 
+#[cfg(any(test, fuzzing))]
+mod ingress;
+
 use std::net::SocketAddr;
 
+use outpost_call::{
+    auth::{caller_policy::AuthPolicy, client::ClientIdentity, tokens::JwtValidator},
+    call::fast_path::serving::MuxRequest,
+    link::frame,
+};
+use outpost_core::config::{ConfigSources, Configuration, HumanDuration, JwtSettings, TokenAlgorithm};
 use outpost_identity::{Identity, gossip::GossipKey, mutual::Credentials};
 use outpost_placement::{
     document::{self, Format},
@@ -13,21 +22,13 @@ use outpost_placement::{
 use outpost_proto::cluster::v1::{
     MultiplexRequest, MultiplexResponse, MuxCall, MuxReply, multiplex_request, multiplex_response,
 };
+use outpost_security::{
+    gossip_crypto::{Ciphers, GossipDecryptor, GossipEncryptor},
+    operators::Operators,
+};
 use prost::Message as _;
 
-pub use crate::server::ingress::fuzzing::{json_ingress, json_query, json_rules};
-use crate::{
-    call::fast_path::serving::MuxRequest,
-    config::{ConfigSources, Configuration, HumanDuration, JwtSettings, TokenAlgorithm},
-    link::frame,
-    security::{
-        ClientIdentity,
-        caller_policy::AuthPolicy,
-        gossip_crypto::{Ciphers, GossipDecryptor, GossipEncryptor},
-        operators::Operators,
-        tokens::JwtValidator,
-    },
-};
+pub use crate::fuzzing::ingress::{json_ingress, json_query, json_rules};
 
 /// The name and entry point of a fuzz target. The target's corpus directory has the same name.
 pub type Target = (&'static str, fn(&[u8]));

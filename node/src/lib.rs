@@ -111,113 +111,90 @@
 //!
 //! A node doesn't start if its configuration requires a feature that is disabled, and the error names the feature.
 
-/// Implements `Debug` using only the listed fields, for types whose other fields are not `Debug` or are too verbose.
-macro_rules! debug_fields {
-    ($type:ident { $($field:ident),* }) => {
-        impl std::fmt::Debug for $type {
-            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.debug_struct(stringify!($type))$(.field(stringify!($field), &self.$field))*.finish_non_exhaustive()
-            }
-        }
-    };
-}
-
 mod architecture;
-mod broadcast;
-mod call;
 mod cli;
 #[doc(hidden)]
 pub mod codegen;
-pub mod config;
-mod consensus;
-mod context;
-mod delivery;
-mod entity;
-mod executor;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
-mod host;
-mod link;
-mod machine;
 #[cfg(feature = "measure")]
 #[doc(hidden)]
 pub mod measure;
-mod membership;
-mod migration;
 mod module;
 mod node;
-mod observe;
 #[cfg(outpost_simulation)]
 mod observer;
-mod routing;
-mod security;
-mod server;
-mod state;
-mod store;
-mod supervision;
-mod util;
+mod trace_layer;
 
 /// Hooks for Outpost's deterministic simulation tests. Not part of the public API.
 #[cfg(outpost_simulation)]
 #[doc(hidden)]
 pub mod simulation {
-    pub use crate::{machine::simulated::*, observer::*, store::simulated::*};
+    pub use crate::observer::*;
+    pub use outpost_core::machine::simulated::*;
+    pub use outpost_sqlite::simulated::*;
 }
 
-pub use broadcast::inbox::Gap;
-pub use call::{channel::Channel, handle::Handle, stream::Streaming};
-pub use config::{ConfigSources, Secret};
-pub use context::error_marks::{commit_anyway, retry_after};
-pub use context::{caller::Caller, deadline::remaining, trace::Trace};
-pub use delivery::{
+pub use module::Module;
+#[doc(hidden)]
+pub use node::testing;
+pub use node::{App, Node, NodeFailure, StopReport, UnknownServiceError};
+pub use outpost_call::auth::client::{ClientIdentity, Token};
+pub use outpost_call::broadcast::inbox::Gap;
+pub use outpost_call::call::receivers::{Receivers, Receives};
+pub use outpost_call::call::{channel::Channel, handle::Handle, stream::Streaming};
+pub use outpost_call::context::error_marks::{commit_anyway, retry_after};
+pub use outpost_call::context::{caller::Caller, deadline::remaining, trace::Trace};
+pub use outpost_call::observe::{
+    app_metrics::Metrics,
+    interceptor::{CallInfo, Interceptor},
+};
+pub use outpost_core::config::{ConfigSources, Secret};
+pub use outpost_entity::delivery::{
     call::Call,
-    cron::{Cron, ParseCronError},
-    jobs::Job,
     queue::Queue,
     reminders::reminder::Reminder,
     reply::{Outcome, Reply, ReplyMethod},
 };
-pub use entity::{
+pub use outpost_entity::{
     AsComponent, Collection, CollectionValue, Component, DeletionProgress, DetachedEntity, Entity, EntityState, Index,
-    IndexValue, JobQueue, Outbox, Page, PrefixDeleter, Publication, Queries, Query, Receivers, Receives, Topic,
-    Versions, WithServices,
+    IndexValue, JobQueue, Outbox, Page, PrefixDeleter, Publication, Queries, Query, Topic, Versions, WithServices,
 };
-pub use module::{
-    Arguments, Broadcast, Budget, Config, Context, Factory, Module, Parameter, ProgramError, Rate, Resource,
-    RestartPolicy, ServiceSet, Services, Shards, StartError, StateClass, Subscription, fence, services,
+pub use outpost_module::delivery::{
+    cron::{Cron, ParseCronError},
+    jobs::Job,
 };
-#[doc(hidden)]
-pub use node::testing;
-pub use node::{App, Node, NodeFailure, StopReport, UnknownServiceError};
-pub use observe::{
-    app_metrics::Metrics,
-    interceptor::{CallInfo, Interceptor},
+pub use outpost_module::state::snapshot::{SerdeState, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};
+pub use outpost_module::{
+    Arguments, Broadcast, Budget, Config, Context, Factory, Parameter, ProgramError, Rate, Resource, RestartPolicy,
+    ServiceSet, Services, Shards, StartError, StateClass, Subscription, fence, services,
 };
 pub use outpost_proto::{
     id::{ModuleName, NodeId, ParseModuleNameError, ParseNodeIdError},
     shard::{AsKey, HashRange, Key},
 };
+pub use outpost_security::TrustError;
 /// Re-export of the metrics library used by [`Metrics`].
 pub use prometheus_client;
-pub use security::{ClientIdentity, Token, TrustError};
-pub use state::snapshot::{SerdeState, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};
+pub use trace_layer::trace_layer;
 
 /// The items that most modules use, for importing with `use outpost::prelude::*;`.
 pub mod prelude {
     pub use tonic::Status;
 
     pub use crate::{
-        App, BoxError, Broadcast, Collection, Config, Context, Entity, Index, JobQueue, Module, Outbox, Outcome,
-        Queries, Reply, Shards, Topic, web,
+        App, Broadcast, Collection, Config, Context, Entity, Index, JobQueue, Module, Outbox, Outcome, Queries, Reply,
+        Shards, Topic, web,
     };
+    pub use outpost_core::BoxError;
 }
 
 /// Types and middleware for the HTTP router of a [web module](Module::web).
 pub mod web {
     #[cfg(feature = "axum")]
-    pub use crate::context::web::sse::sse;
-    pub use crate::{
+    pub use outpost_call::context::web::sse::sse;
+    pub use outpost_call::{
         context::web::{
             ConnectionInfo,
             error_page::{Error, Result},
@@ -227,5 +204,4 @@ pub mod web {
     };
 }
 
-/// Alias for a type-erased error type.
-pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
+pub use outpost_core::{BoxError, config};

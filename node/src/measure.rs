@@ -5,20 +5,9 @@ use std::{collections::BTreeMap, fs, future::ready, path::Path, pin::pin, sync::
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use outpost_proto::{
-    cluster::v1::{
-        MultiplexRequest, MultiplexResponse, MuxCall, MuxOwner, MuxReply, multiplex_request, multiplex_response,
-        mux_reply::Trailers,
-    },
-    id::{Epoch, ModuleName},
-};
-use prost::Message as _;
-
-pub use crate::observe::stats::sample::force_max_sample_weight;
-use crate::{
-    BoxError, Context, Module, Node, ServiceSet,
+use outpost_call::{
+    auth::callers::{CallPolicy, CallingModule},
     call::{module::ModuleInfo, slot::Slot, table::ServiceTable},
-    config::{AuthSettings, Settings},
     context::{
         arrival::ForwardedContext,
         call_path::{CallPath, SealingModules},
@@ -27,14 +16,26 @@ use crate::{
     },
     host::gate::Gate,
     link::frame::{self, EncodedCall},
-    machine::{clock::CoarseInstant, lease_end::LeaseExpiry},
-    module::BuiltService,
-    security::{
-        TrustError,
-        callers::{CallPolicy, CallingModule},
-    },
-    server::{Intake, ingress::Frontend},
 };
+use outpost_core::{
+    BoxError,
+    config::{AuthSettings, Settings},
+    machine::{clock::CoarseInstant, lease_end::LeaseExpiry},
+};
+use outpost_module::BuiltService;
+use outpost_proto::{
+    cluster::v1::{
+        MultiplexRequest, MultiplexResponse, MuxCall, MuxOwner, MuxReply, multiplex_request, multiplex_response,
+        mux_reply::Trailers,
+    },
+    id::{Epoch, ModuleName},
+};
+use outpost_security::TrustError;
+use outpost_server::{Intake, ingress::Frontend};
+use prost::Message as _;
+
+use crate::{Context, Module, Node, ServiceSet};
+pub use outpost_call::observe::stats::sample::force_max_sample_weight;
 
 /// Creates a module whose service is registered under the name `service`. This allows a benchmark to register many
 /// services of the same type.

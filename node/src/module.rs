@@ -9,68 +9,29 @@
 //! **Invariant:** a module's name, services and dependencies are known before any of its code runs, because they are
 //! derived from the registration and the factory's signature.
 
-pub(crate) mod error;
-
-mod broadcast;
-mod budget;
-mod builder_call;
-mod context;
-pub(crate) mod data;
-mod direct_access;
+mod built_in;
 mod doubles;
-pub(crate) mod factory;
-pub mod fence;
-mod periodic;
+mod entities;
 pub(crate) mod program;
-mod provider;
 mod public;
-pub(crate) mod queue_options;
-mod resource;
-mod sharding;
-mod shared;
-mod start;
-mod state_class;
-mod state_factory;
-mod tasks;
 mod web;
 
 use std::{any::TypeId, fmt::Debug, sync::Arc};
 
+use outpost_call::{call::handle::Handle, context::web::mount::Mount};
+use outpost_core::debug_fields;
+use outpost_module::{
+    Budget, BuiltService, EntityLimits, ErasedFactory, Factory, Requirements, ServiceSet, Shards, StateClass,
+    StateFactory, StateParameter,
+    builder_call::{BuilderCall, ModuleOption},
+    data::DataOptions,
+    factory,
+    queue_options::{self, QueueOptions},
+};
 use outpost_placement::{HostingKind, ReplicaCount};
 
-use crate::{call::handle::Handle, context::web::mount::Mount};
-pub use broadcast::{Broadcast, Subscription};
-pub use budget::Budget;
-use builder_call::{BuilderCall, ModuleOption};
-pub use context::{Config, Context};
-pub(crate) use context::{Ownership, ProposeFn, Proposer, callable};
-use data::DataOptions;
-pub(crate) use direct_access::direct_of;
-pub use direct_access::{DirectAccess, Limits, built};
-pub use error::StartError;
-pub(crate) use factory::{BuiltService, ErasedFactory, FactoryInputs, Requirements};
-pub use factory::{Factory, Parameter, ServiceSet, Services, services};
-pub use program::ProgramError;
-pub(crate) use program::{Dependency, Program};
-pub use provider::Arguments;
-pub(crate) use provider::{NodeFactoryInputs, NodeFunction, build_resources};
+use program::Dependency;
 use public::Exposure;
-use queue_options::QueueOptions;
-pub use queue_options::Rate;
-pub use resource::Resource;
-pub(crate) use resource::Resources;
-pub use sharding::Shards;
-pub(crate) use shared::SharedValues;
-pub(crate) use start::start;
-pub use state_class::StateClass;
-pub(crate) use state_factory::{EntityLimits, StateFactory, StateParameter};
-pub use tasks::RestartPolicy;
-pub(crate) use tasks::{Replacement, Tasks};
-
-/// The name used in reports when a module's factory stalls a thread.
-pub(crate) const FACTORY: &str = "the factory";
-/// The name used in reports when a [`Context::on_activate`] hook stalls a thread.
-pub(crate) const ACTIVATION: &str = "the activation";
 
 /// An application module, consisting of a name and a factory that builds the module's services.
 ///
@@ -155,19 +116,19 @@ impl Module {
     ///
     /// - A generated handle, such as `CartHandle`, for calling another module's service. This also declares a
     ///   dependency on that module.
-    /// - [`Config`], for the module's configuration.
+    /// - [`Config`](crate::Config), for the module's configuration.
     /// - [`State`](crate::State), for state that moves with the module.
     /// - [`Outbox`](crate::Outbox) or [`Topic`](crate::Topic), for one-way calls and events that are committed together
     ///   with a state change.
     /// - [`Queries`](crate::Queries), for reading indexes and collections, or
     ///   [`PrefixDeleter`](crate::PrefixDeleter), for deleting a tenant.
-    /// - [`Broadcast`], for in-memory pub/sub.
-    /// - [`Resource`], for a value shared by all modules on a node.
-    /// - [`Context`], for background tasks, shutdown signals and the current epoch.
+    /// - [`Broadcast`](crate::Broadcast), for in-memory pub/sub.
+    /// - [`Resource`](crate::Resource), for a value shared by all modules on a node.
+    /// - [`Context`](crate::Context), for background tasks, shutdown signals and the current epoch.
     ///
     /// For per-key state that is persisted in the store, use [`Module::entities`].
     ///
-    /// The factory returns a tonic server. To return more than one, combine them with [`services`].
+    /// The factory returns a tonic server. To return more than one, combine them with [`services`](crate::services).
     ///
     /// The registration is validated when the application starts. Startup fails if the name is invalid or already in
     /// use, or if the options conflict with each other or with the factory's parameters.
@@ -179,7 +140,7 @@ impl Module {
         Self::of(name, factory, services, ServiceSet::into_built)
     }
 
-    /// Creates a module that only runs background [tasks](Context::supervise) and has no services.
+    /// Creates a module that only runs background [tasks](crate::Context::supervise) and has no services.
     ///
     /// The factory starts the tasks and returns `Ok(())`. Like any other module, a worker runs on a single node unless
     /// it is replicated. If it has no state, the cluster may move it at any time.
@@ -247,7 +208,7 @@ impl Module {
     pub fn external<H: Handle>(name: &str) -> Self {
         // External modules are never hosted on a node, so this factory never runs.
         let mut empty = Self::new(name, async || {
-            Err::<factory::NoServices, crate::BoxError>("an external module cannot run on a node".into())
+            Err::<factory::NoServices, outpost_core::BoxError>("an external module cannot run on a node".into())
         });
         empty.record_builder_call(ModuleOption::Hosts, "Module::external".to_owned());
         Self { services: vec![H::SERVICE.to_owned()], kind: HostingKind::External, ..empty }
@@ -256,7 +217,7 @@ impl Module {
     /// Declares a dependency on the module with the given name.
     ///
     /// Taking a handle as a factory parameter declares the dependency automatically. This method is only needed for
-    /// other kinds of calls, such as those made by a regular tonic client over [`Context::channel`].
+    /// other kinds of calls, such as those made by a regular tonic client over [`Context::channel`](crate::Context::channel).
     #[must_use]
     pub fn depends_on(mut self, module: &str) -> Self {
         self.depends_on.push(Dependency::Module(module.to_owned()));
@@ -365,7 +326,7 @@ impl Module {
     #[must_use]
     pub fn budget(mut self, budget: Budget) -> Self {
         self.record_builder_call(ModuleOption::Budget, format!(".budget({})", budget.describe()));
-        self.budget = budget.0;
+        self.budget = budget.into();
         self
     }
 
@@ -392,10 +353,7 @@ impl Module {
     /// Returns the module's state class as it is recorded in the placement log.
     pub(crate) fn class(&self) -> outpost_placement::StateClass {
         match self.state {
-            Some(StateClass::None) => outpost_placement::StateClass::None,
-            Some(StateClass::Ephemeral) => outpost_placement::StateClass::Ephemeral,
-            Some(StateClass::Durable) => outpost_placement::StateClass::Durable,
-            Some(StateClass::Fixed) => outpost_placement::StateClass::Fixed,
+            Some(class) => class.into(),
             // An exclusive module that declares no class may still hold state in memory, so it is not safe to move.
             None if self.kind == HostingKind::Exclusive => outpost_placement::StateClass::Fixed,
             None => outpost_placement::StateClass::None,

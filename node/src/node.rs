@@ -15,15 +15,30 @@ mod pools;
 mod readiness;
 mod start;
 mod store;
+mod store_url;
 mod stuck;
 pub(crate) mod subscribers;
 mod succession;
 pub mod testing;
+pub(crate) mod trace_export;
 
 use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::future::LocalBoxFuture;
+use outpost_call::{
+    auth::issuer_keys::IssuerKeys,
+    broadcast::hub::BroadcastHub,
+    call::{channel::Channel, handle::Handle, route::Route, table::ServiceTable},
+};
+use outpost_core::{
+    config::{Configuration, Settings},
+    machine::{Runtimes, Threads},
+    util::first_value,
+};
+use outpost_module::{Broadcast, StartError};
 use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName, shard::abbreviate};
+use outpost_server::{IngressServer, NodeInfo, NodePhase, SocketTracker, migration::DriverCommand};
+use outpost_store::node_store::NodeStore;
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::JoinSet,
@@ -31,19 +46,7 @@ use tokio::{
 };
 use tonic_health::server::HealthReporter;
 
-use crate::{
-    broadcast::hub::BroadcastHub,
-    call::{channel::Channel, handle::Handle, route::Route, table::ServiceTable},
-    config::{Configuration, Settings},
-    machine::{Runtimes, Threads},
-    migration::DriverCommand,
-    module::{Broadcast, Program, StartError},
-    observe::export::Exporter,
-    security::IssuerKeys,
-    server::{IngressServer, NodeInfo, NodePhase, SocketTracker},
-    store::node_store::NodeStore,
-    util::first_value,
-};
+use crate::{module::program::Program, node::trace_export::Exporter};
 
 pub use app::App;
 use cluster::Cluster;

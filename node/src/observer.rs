@@ -2,19 +2,20 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use outpost_call::{
+    call::table::ServiceTable,
+    context::{call_path::CallPath, origin::CallOrigin},
+};
+use outpost_core::machine::lease_end::LeaseExpiry;
 use outpost_placement::{assignment::Hosting, state::State};
 use outpost_proto::id::Incarnation;
+use outpost_raft::log::Log;
+use outpost_server::{ClusterHandle, admin};
+use outpost_sqlite::simulated::is_in_sync;
+use outpost_store::node_store::NodeStore;
 use tokio::sync::watch;
 
-use crate::{
-    call::table::ServiceTable,
-    consensus::log::Log,
-    context::{call_path::CallPath, origin::CallOrigin},
-    machine::lease_end::LeaseExpiry,
-    node::cluster::Cluster,
-    server::{ClusterHandle, admin},
-    store::{node_store::NodeStore, simulated::is_in_sync},
-};
+use crate::node::cluster::Cluster;
 
 /// A handle for inspecting a node's internal state during a simulation.
 #[derive(Debug, Clone)]

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use outpost::{App, BoxError, ConfigSources, Handle as _, Module, Trace};
+use outpost::{App, BoxError, ConfigSources, Handle as _, Module};
 use outpost_tests::{
     ScriptedService, app,
     authority::Authority,
@@ -26,7 +26,7 @@ use tracing_subscriber::{layer::SubscriberExt as _, util::SubscriberInitExt as _
 
 #[tokio::test]
 async fn an_order_is_one_trace_through_three_nodes() {
-    let _subscriber = tracing_subscriber::registry().with(Trace::layer()).set_default();
+    let _subscriber = tracing_subscriber::registry().with(outpost::trace_layer()).set_default();
     let collector = Collector::start(Server::builder()).await;
     let cluster = exporting(3, &collector, "parentbased_always_on").start(shop::app).await;
     cluster.move_module("checkout", "n2").await;

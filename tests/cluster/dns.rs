@@ -18,7 +18,7 @@ const FLEET: &str = env!("CARGO_BIN_EXE_node");
 /// Ports shared by all pods, as in a Kubernetes Service.
 const PORTS: [u16; 3] = [7000, 7001, 7002];
 /// Enables the debug line that lists the resolved seeds.
-const LOG_FILTER: &str = "log.filter=info,outpost::membership::discovery=debug";
+const LOG_FILTER: &str = "log.filter=info,outpost_cluster::discovery=debug";
 
 /// A DNS server and a fleet of nodes whose `/etc/resolv.conf` points to it.
 struct Pods {

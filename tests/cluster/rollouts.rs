@@ -25,7 +25,7 @@ use outpost_tests::{
     cluster::{Setup, TestCluster, add_with_override, allow, module, nodes, refusal_of, why},
     keyed::{
         self, CounterControls, IdleCounter,
-        v1::{CounterHandle, Step, counter_server::Counter},
+        v1::{CounterHandle, Step},
     },
     scrape::probe,
     v1::{

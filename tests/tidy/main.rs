@@ -38,24 +38,24 @@ fn inside_node(file: &str) -> Option<&str> {
 fn pure_cores_do_no_io() {
     let mut files = [
         "node/src/module/program.rs",
-        "node/src/state/format.rs",
-        "node/src/state/json.rs",
-        "node/src/state/schema.rs",
-        "node/src/state/schema/probe.rs",
-        "node/src/state/unknown_fields.rs",
-        "node/src/entity/versions.rs",
-        "node/src/delivery/attempts.rs",
-        "node/src/delivery/events/lanes.rs",
-        "node/src/store/batch.rs",
-        "node/src/store/condition.rs",
-        "node/src/consensus/log/clocks/majority.rs",
-        "node/src/consensus/view.rs",
-        "node/src/supervision/escalation.rs",
-        "node/src/supervision/history.rs",
-        "node/src/supervision/stalls.rs",
-        "node/src/security/client.rs",
-        "node/src/security/operators.rs",
-        "node/src/security/caller_policy.rs",
+        "node/crates/module/src/state/format.rs",
+        "node/crates/module/src/state/json.rs",
+        "node/crates/module/src/state/schema.rs",
+        "node/crates/module/src/state/schema/probe.rs",
+        "node/crates/module/src/state/unknown_fields.rs",
+        "node/crates/entity/src/versions.rs",
+        "node/crates/module/src/delivery/attempts.rs",
+        "node/crates/entity/src/delivery/events/lanes.rs",
+        "node/crates/store/src/batch.rs",
+        "node/crates/store/src/condition.rs",
+        "node/crates/raft/src/log/clocks/majority.rs",
+        "node/crates/raft/src/view.rs",
+        "node/crates/call/src/supervision/escalation.rs",
+        "node/crates/call/src/supervision/history.rs",
+        "node/crates/call/src/supervision/stalls.rs",
+        "node/crates/call/src/auth/client.rs",
+        "node/crates/security/src/operators.rs",
+        "node/crates/call/src/auth/caller_policy.rs",
         "node/src/architecture.rs",
         "node/src/architecture/baseline.rs",
         "proto/src/graph.rs",
@@ -97,14 +97,22 @@ fn only_machine_layer_touches_network_disk_and_clocks() {
 
 #[test]
 fn grpc_codes_are_named_only_in_error_rs() {
-    const DIRS: [&str; 5] =
-        ["src/module", "src/membership", "src/migration", "crates/module/src", "crates/cluster/src"];
+    const DIRS: [&str; 4] = ["src/module", "src/migration", "crates/module/src", "crates/cluster/src"];
     for file in files(&[".rs"]) {
         let Some((dir, name)) = file.rsplit_once('/') else { continue };
         if inside_node(&file).is_some() && DIRS.iter().any(|it| dir.ends_with(it)) && name != "error.rs" {
             let has_codes = read(&file).contains("Code::");
             assert!(!has_codes, "{file} must not use gRPC codes; map errors to codes in the layer's error.rs");
         }
+    }
+}
+
+#[test]
+fn dev_log_filter_names_every_crate_of_the_node() {
+    let flags = read("cluster-cli/src/dev/flags.rs");
+    for entry in fs::read_dir(root().join("node/crates")).unwrap() {
+        let directive = format!("outpost_{}=warn", entry.unwrap().file_name().display());
+        assert!(flags.contains(&directive), "add `{directive}` to LOG_FILTER, or `outpost dev` shows its info logs");
     }
 }
 

@@ -1,6 +1,6 @@
 //! Style checks for dense statements, long functions and duplicate type names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use syn::{
     Expr, Pat, Type,
@@ -147,7 +147,7 @@ fn only_transition_tables_are_long_functions() {
 #[test]
 fn type_names_are_unique_within_a_layer() {
     /// Crates in which each top-level module is a layer. Any other crate is a single layer.
-    const LAYERED_CRATES: [&str; 5] = ["core", "call", "module", "entity", "server"];
+    const LAYERED_CRATES: [&str; 3] = ["core", "call", "server"];
     let mut places: BTreeMap<(String, String), Vec<String>> = BTreeMap::new();
     // `disabled.rs` files contain stubs that mirror the types of a disabled feature.
     for file in files(&[".rs"]).into_iter().filter(|file| !file.contains("/tests") && !file.ends_with("/disabled.rs")) {
@@ -173,5 +173,70 @@ fn type_names_are_unique_within_a_layer() {
     }
     let twice = places.iter().filter(|(_, files)| files.len() > 1);
     let wrong: Vec<String> = twice.map(|((_, name), files)| format!("`{name}`: {}", files.join(", "))).collect();
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// Collects the crate and the name of everything that a `use` tree imports from the crates behind the facade.
+fn collect_exports(tree: &syn::UseTree, source: Option<&str>, exports: &mut BTreeSet<(String, String)>) {
+    match tree {
+        syn::UseTree::Path(path) => {
+            let first = path.ident.to_string();
+            collect_exports(&path.tree, source.or(Some(&first)), exports);
+        }
+        syn::UseTree::Group(group) => {
+            for tree in &group.items {
+                collect_exports(tree, source, exports);
+            }
+        }
+        syn::UseTree::Name(name) => {
+            if let Some(source) = source.and_then(|source| source.strip_prefix("outpost_")) {
+                exports.insert((source.to_owned(), name.ident.to_string()));
+            }
+        }
+        syn::UseTree::Rename(_) | syn::UseTree::Glob(_) => {}
+    }
+}
+
+/// The crates behind the facade turn `missing_docs` off, because most of their `pub` items are not exported.
+#[test]
+fn members_of_exported_types_are_documented_or_hidden() {
+    let mut exports = BTreeSet::new();
+    for item in syn::parse_file(&read("node/src/lib.rs")).unwrap().items {
+        if let syn::Item::Use(item) = item {
+            collect_exports(&item.tree, None, &mut exports);
+        }
+    }
+    assert!(exports.contains(&("entity".to_owned(), "Entity".to_owned())), "{exports:?}");
+
+    let mut wrong = Vec::new();
+    for file in files(&[".rs"]) {
+        let ["node", "crates", source, ..] = file.split('/').collect::<Vec<_>>()[..] else { continue };
+        let mut check = |owner: &syn::Ident, member: &syn::Ident, vis: &syn::Visibility, attrs: &[syn::Attribute]| {
+            let is_exported = exports.contains(&(source.to_owned(), owner.to_string()));
+            let has_doc = attrs.iter().any(|attribute| attribute.path().is_ident("doc"));
+            if is_exported && matches!(vis, syn::Visibility::Public(_)) && !has_doc {
+                wrong.push(format!("{file}: document `{owner}::{member}`, or mark it `#[doc(hidden)]`"));
+            }
+        };
+        for item in syn::parse_file(&read(&file)).unwrap().items {
+            match item {
+                syn::Item::Struct(item) => {
+                    for field in &item.fields {
+                        check(&item.ident, field.ident.as_ref().unwrap_or(&item.ident), &field.vis, &field.attrs);
+                    }
+                }
+                syn::Item::Impl(item) => {
+                    let syn::Type::Path(owner) = &*item.self_ty else { continue };
+                    let owner = &owner.path.segments.last().unwrap().ident;
+                    for member in &item.items {
+                        if let syn::ImplItem::Fn(method) = member {
+                            check(owner, &method.sig.ident, &method.vis, &method.attrs);
+                        }
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }

@@ -8,8 +8,10 @@ const INITIAL_VOTERS: usize = 3;
 
 /// Default `log.filter`, which shows the application's info logs but only Outpost's warnings and errors.
 ///
-/// Targets are matched by prefix, so the trailing `::` avoids silencing an application named `outpost_demo`.
-const LOG_FILTER: &str = "info,outpost::=warn";
+/// Targets are matched by prefix, so a plain `outpost` would also silence an application named `outpost_demo`.
+const LOG_FILTER: &str = "info,outpost::=warn,outpost_call=warn,outpost_cluster=warn,outpost_core=warn,\
+    outpost_entity=warn,outpost_module=warn,outpost_postgres=warn,outpost_raft=warn,outpost_security=warn,\
+    outpost_server=warn,outpost_sqlite=warn,outpost_store=warn";
 
 #[derive(Debug)]
 pub(super) struct NodeFlags<'a> {
@@ -100,7 +102,7 @@ mod tests {
                 "--default",
                 "store.url=\"sqlite:/d/a b/store.db\"",
                 "--default",
-                "log.filter=\"info,outpost::=warn\"",
+                &format!("log.filter=\"{LOG_FILTER}\""),
                 "--set",
                 "cluster.listen=127.0.0.1:7012",
                 "--set",

@@ -10,17 +10,19 @@ use std::{
 };
 
 use clap::{Args, ValueEnum};
+use outpost_call::auth::{caller_policy::AuthPolicy, callers::validate_policy};
+use outpost_core::{
+    BoxError,
+    config::{AuthMode, Settings},
+    machine::clock,
+};
 use outpost_proto::{admin::v1::Subscriber, id::ModuleName};
 
 use super::{exit, json, print};
 use crate::{
-    BoxError,
     architecture::{ArchitectureRules, CheckFinding, ProgramStructure, UtcDate, render_exceptions},
-    config::{AuthMode, Settings},
-    machine::clock,
     module::program::Program,
     node::{app::App, subscribers},
-    security::{caller_policy::AuthPolicy, callers::validate_policy},
 };
 
 pub(super) const EXAMPLES: &str = "\

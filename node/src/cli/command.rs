@@ -3,16 +3,14 @@
 use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches};
+use outpost_call::observe::app_metrics::Metrics;
+use outpost_core::config::Configuration;
+use outpost_module::{NodeFactoryInputs, StartError, build_resources};
 
 use super::{exit, log, report, runtime};
-use crate::{
-    config::Configuration,
-    module::{NodeFactoryInputs, StartError, build_resources},
-    node::{
-        app::App,
-        functions::{CustomCommand, needed_by},
-    },
-    observe::app_metrics::Metrics,
+use crate::node::{
+    app::App,
+    functions::{CustomCommand, needed_by},
 };
 
 const ARGUMENTS: &str = "ARGUMENTS";

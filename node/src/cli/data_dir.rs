@@ -6,9 +6,11 @@
 
 use std::path::Path;
 
+use outpost_cluster::identity;
+use outpost_core::config::Settings;
 use outpost_placement::StateClass;
 
-use crate::{App, Module, config::Settings, membership::identity};
+use crate::{App, Module};
 
 /// Parent of the default data directories, relative to the working directory.
 const DEFAULT_DIR: &str = ".outpost-data";

@@ -2,12 +2,9 @@
 
 use std::io::{self, IsTerminal as _};
 
+use outpost_call::context::trace::Trace;
+use outpost_core::config::{LogFormat, LogSettings};
 use tracing_subscriber::{EnvFilter, Layer as _, layer::SubscriberExt as _, util::SubscriberInitExt as _};
-
-use crate::{
-    config::{LogFormat, LogSettings},
-    context::trace::Trace,
-};
 
 /// Default filter directives for noisy dependencies, which `log.filter` can override.
 ///
@@ -31,7 +28,7 @@ pub(super) fn to_stderr(settings: &LogSettings, exports_spans: bool) {
         LogFormat::Text => log.boxed(),
         LogFormat::Json => log.json().boxed(),
     };
-    let layers = [Some(log.with_filter(filter).boxed()), exports_spans.then(|| Trace::layer().boxed())];
+    let layers = [Some(log.with_filter(filter).boxed()), exports_spans.then(|| crate::trace_layer().boxed())];
     // This fails if the application has already installed a subscriber, in which case we keep that one.
     let _ = tracing_subscriber::registry().with(layers.into_iter().flatten().collect::<Vec<_>>()).try_init();
 }

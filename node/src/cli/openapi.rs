@@ -5,13 +5,15 @@ use std::{
     process::ExitCode,
 };
 
+use outpost_call::context::descriptors;
+use outpost_core::config::Settings;
 use outpost_json::{Comments, JsonApi, openapi};
 
 use super::{
     check::{self, CheckError},
     json, print,
 };
-use crate::{config::Settings, context::descriptors, module::program::Program, node::app::App};
+use crate::{module::program::Program, node::app::App};
 
 pub(super) fn run(app: &App, program: &Program, settings: &Settings) -> Result<ExitCode, CheckError> {
     let open = check::client_methods(app, program, settings)?;

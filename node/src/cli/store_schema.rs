@@ -3,9 +3,9 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use outpost_store::migrations::{MIGRATIONS, postgres_script};
 
 use super::print;
-use crate::store::migrations::{MIGRATIONS, postgres_script};
 
 /// Maximum length of a role name in bytes. PostgreSQL would truncate a longer one.
 const MAX_ROLE_LENGTH: usize = 63;

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use futures_util::{FutureExt as _, TryFutureExt as _, future};
+use outpost_core::BoxError;
+use outpost_module::{BuiltService, ErasedFactory, ServiceSet, state_class::StateClass};
 use outpost_placement::{HostingKind, ReplicaCount};
 
-use super::{BuiltService, ErasedFactory, Module, ServiceSet, state_class::StateClass};
-use crate::BoxError;
+use super::Module;
 
 impl Module {
     /// Replaces the module's services with `servers`.

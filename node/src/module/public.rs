@@ -3,10 +3,11 @@
 
 use std::collections::HashMap;
 
+use outpost_call::{auth::public_methods::PublicMethods, context::descriptors};
+use outpost_module::{builder_call::ModuleOption, state_factory::StateParameter};
 use outpost_proto::options::{MethodDelivery, deliveries, subscriptions};
 
-use super::{Module, builder_call::ModuleOption, state_factory::StateParameter};
-use crate::{context::descriptors, security::PublicMethods};
+use super::Module;
 
 /// The set of methods that a module exposes to clients.
 #[derive(Debug, Clone, PartialEq, Eq)]

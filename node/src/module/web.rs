@@ -1,12 +1,13 @@
 //! Builder methods for web modules.
 
-use outpost_placement::{HostingKind, ReplicaCount};
-
-use super::{BuiltService, Factory, Module, StateClass, builder_call::ModuleOption, public::Exposure};
-use crate::{
+use outpost_call::{
     context::web::{self, mount::Mount},
     host::web::{WebService, local},
 };
+use outpost_module::{BuiltService, Factory, StateClass, builder_call::ModuleOption};
+use outpost_placement::{HostingKind, ReplicaCount};
+
+use super::{Module, public::Exposure};
 
 impl Module {
     /// Creates a web module, whose factory returns an HTTP service such as an `axum::Router`.

@@ -2,19 +2,20 @@
 
 use std::sync::{Arc, atomic::AtomicI64};
 
+use outpost_call::observe::interceptor::{Interceptor, Interceptors};
+use outpost_core::{
+    config::{ConfigSources, Configuration, Setting},
+    machine::NetworkSwitch,
+};
+use outpost_module::{Factory, NodeFactoryInputs, NodeFunction, StartError};
+use outpost_store::database::StoreFaults;
 use parking_lot::Mutex;
 
 use super::{
     Node,
     functions::{self, CustomCommand},
 };
-use crate::{
-    config::{ConfigSources, Configuration, Setting},
-    machine::NetworkSwitch,
-    module::{Factory, Module, NodeFactoryInputs, NodeFunction, Program, StartError},
-    observe::interceptor::{Interceptor, Interceptors},
-    store::database::StoreFaults,
-};
+use crate::module::{Module, program::Program};
 
 /// An application composed of modules.
 ///

@@ -2,19 +2,18 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use outpost_placement::State;
-use outpost_proto::id::NodeId;
-use tokio::time::sleep;
-use tokio_util::task::JoinMap;
-
-use crate::{
+use outpost_call::{
     broadcast::{
         follower,
         hub::{BroadcastHub, ConnectAttempt},
     },
     link::Links,
-    server::ClusterHandle,
 };
+use outpost_placement::State;
+use outpost_proto::id::NodeId;
+use outpost_server::ClusterHandle;
+use tokio::time::sleep;
+use tokio_util::task::JoinMap;
 
 /// Delay before reconnecting to a peer.
 const RETRY_AFTER: Duration = Duration::from_millis(250);

@@ -14,8 +14,12 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
+use outpost_cluster::{Lifecycle, Member, Membership, NodeLoad, own_address};
+use outpost_core::{machine::LeaseExpiry, util::first_value};
 use outpost_placement::{Command, HostingKind, State, StateClass};
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
+use outpost_raft::{Departure, Leadership, Log, LogLoss, ProposeError, log::autopilot::target_voters};
+use outpost_server::{ClusterHandle, Frontend, IngressServer, migration::MoveOffers};
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -26,14 +30,6 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::{
     credentials::NodeCredentials,
     succession::{Eviction, Succession},
-};
-use crate::{
-    consensus::{Departure, Leadership, Log, LogLoss, ProposeError, log::autopilot::target_voters},
-    machine::LeaseExpiry,
-    membership::{Lifecycle, Member, Membership, NodeLoad, own_address},
-    migration::MoveOffers,
-    server::{ClusterHandle, Frontend, IngressServer},
-    util::first_value,
 };
 
 /// Time it takes gossip to establish which other nodes are alive.

@@ -2,14 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use outpost_call::auth::callers::CallPolicy;
+use outpost_core::{config::Settings, debug_fields, machine::NetworkSwitch};
+use outpost_module::StartError;
 use outpost_proto::id::ModuleName;
-
-use crate::{
-    config::Settings,
-    machine::NetworkSwitch,
-    module::StartError,
-    security::{Acceptor, CallPolicy, GossipKeys, NodeTls, OperatorAdmission, Reloadable, TrustSummary},
-};
+use outpost_security::{Acceptor, GossipKeys, NodeTls, OperatorAdmission, Reloadable, TrustSummary};
 
 /// The certificates, keys and policies that a node uses to authenticate itself and others.
 #[derive(Clone)]

@@ -2,10 +2,10 @@
 
 use std::any::TypeId;
 
+use outpost_module::{NodeFunction, ProgramError};
 use outpost_proto::id::ModuleName;
 
 use super::app::App;
-use crate::module::{NodeFunction, ProgramError};
 
 /// A subcommand registered with [`App::command`].
 #[derive(Debug)]

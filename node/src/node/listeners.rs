@@ -2,12 +2,12 @@
 
 use std::io;
 
-use crate::{
+use outpost_core::{
     config::{Configuration, ListenAddr, Settings},
     machine::{TcpListener, TcpSocket, net},
-    module::StartError,
-    server::Incoming,
 };
+use outpost_module::StartError;
+use outpost_server::Incoming;
 
 /// A node's bound sockets.
 ///

@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use outpost_cluster::Membership;
 use outpost_proto::id::ModuleName;
+use outpost_server::NodeInfo;
 use tokio::time::{Instant, sleep};
-
-use crate::{membership::Membership, server::NodeInfo};
 
 /// Interval between samples.
 const INTERVAL: Duration = Duration::from_secs(2);

@@ -8,14 +8,8 @@ use std::{
     },
 };
 
-use outpost_placement::{CollectionSchema, HostingKind, Interface, ModuleDeclaration, Notice};
-use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName, options};
-use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore, mpsc};
-use tonic_health::server::HealthReporter;
-
-use super::{app::App, cluster::join::ProgramDeclaration, subscribers};
-use crate::{
+use outpost_call::{
+    auth::callers::CallPolicy,
     call::{
         channel::DeclaredCalls,
         module::{ModuleCallOptions, ModuleInfo},
@@ -24,20 +18,28 @@ use crate::{
         startup::StartupWaits,
         table::ServiceTable,
     },
-    config::{ModuleValues, Settings},
     context::web::mount::Mount,
-    delivery::attempt::DeliveryPolicy,
-    entity::{ProgramModels, StoreCatalog},
     host::{lag::SchedulerLag, local::TonicService, queue::QueueLimits},
     link::external::{ExternalModuleSpec, ExternalModules},
-    machine::Threads,
-    migration::ModuleRuntime,
-    module::{Program, SharedValues, StartError, StateFactory},
-    security::{CallPolicy, ExternalTrust, Reloadable},
-    server::{GrpcHealth, ModuleEntry, NodeInfo, Reflection, WebRoute},
-    store::node_store::NodeStore,
     supervision::Supervisor,
 };
+use outpost_core::{
+    config::{ModuleValues, Settings},
+    machine::Threads,
+};
+use outpost_entity::{ProgramModels, StoreCatalog};
+use outpost_module::{SharedValues, StartError, StateFactory, delivery::attempt::DeliveryPolicy};
+use outpost_placement::{CollectionSchema, HostingKind, Interface, ModuleDeclaration, Notice};
+use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName, options};
+use outpost_security::{ExternalTrust, Reloadable};
+use outpost_server::{GrpcHealth, ModuleEntry, NodeInfo, Reflection, WebRoute, migration::ModuleRuntime};
+use outpost_store::node_store::NodeStore;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore, mpsc};
+use tonic_health::server::HealthReporter;
+
+use super::{app::App, cluster::join::ProgramDeclaration, subscribers};
+use crate::module::{Module, program::Program};
 
 const HEALTH: &str = "grpc.health.v1.Health";
 /// Maximum number of supervision events that can be queued for the placement log.
@@ -85,7 +87,8 @@ pub(super) fn assemble(
     let wake = Arc::new(Notify::new());
     let lag = Arc::new(SchedulerLag::default());
     let (notifier, notices) = mpsc::channel(NOTICE_QUEUE_CAPACITY);
-    let models = ProgramModels::new(&app.modules, &app.version, store);
+    let durable: Vec<_> = app.modules.iter().filter_map(Module::as_durable).collect();
+    let models = ProgramModels::new(&durable, &app.version, store);
     let mut info = node_info(app, program, callers, settings, &wake, &lag, &notifier);
     for (entry, _) in info.modules.iter_mut().zip(&app.modules).filter(|(_, module)| module.uses_store()) {
         let module = entry.supervisor.module().clone();
@@ -94,8 +97,8 @@ pub(super) fn assemble(
     }
     let info = Arc::new(info);
     let runnables = runnables(app, program, configs, &info, &waits, settings, store);
-    for (module, name) in app.modules.iter().zip(&program.names) {
-        runnables[name].shared.get_or_insert_with(|| models.visible_to(module, &app.modules));
+    for name in &program.names {
+        runnables[name].shared.get_or_insert_with(|| models.visible_to(name.as_str(), &durable));
     }
 
     let health = HealthReporter::new();

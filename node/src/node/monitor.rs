@@ -10,8 +10,23 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
+use outpost_call::{
+    call::table::ServiceTable,
+    context::marks::{self, PollSite},
+    host::lag::SchedulerLag,
+    supervision::{Incident, LeaseWatch, RejectionWatch, SAMPLE_INTERVAL, Stall, StallDetector, Supervisor},
+};
+use outpost_cluster::{Membership, is_failing};
+use outpost_core::{
+    config::SupervisionSettings,
+    executor::Standby,
+    health::{LeaseHealth, ModuleHealth, Symptom},
+    machine::{LeaseExpiry, Threads},
+};
+use outpost_module::{ACTIVATION, FACTORY};
 use outpost_placement::{Notice, Proposal};
 use outpost_proto::{id::ModuleName, text::names};
+use outpost_server::{ClusterHandle, NodeInfo, NodePhase};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
@@ -19,18 +34,6 @@ use tokio::{
 };
 
 use super::stuck::{self, Evacuation};
-use crate::{
-    call::table::ServiceTable,
-    config::SupervisionSettings,
-    context::marks::{self, PollSite},
-    executor::Standby,
-    host::lag::SchedulerLag,
-    machine::{LeaseExpiry, Threads},
-    membership::{LeaseHealth, Membership, ModuleHealth, Symptom, is_failing},
-    module::{ACTIVATION, FACTORY},
-    server::{ClusterHandle, NodeInfo, NodePhase},
-    supervision::{Incident, LeaseWatch, RejectionWatch, SAMPLE_INTERVAL, Stall, StallDetector, Supervisor},
-};
 
 /// Problems are published to the cluster once every this many samples.
 const PUBLISH_EVERY: u64 = 5;

@@ -7,16 +7,14 @@ mod hook;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use outpost_cluster::{Membership, PoolLoad};
+use outpost_core::config::PoolSettings;
 use outpost_placement::Autoscaler;
 use outpost_proto::id::ModuleName;
+use outpost_raft::view::desired_host_count;
+use outpost_server::{ClusterHandle, NodeInfo};
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    config::PoolSettings,
-    consensus::view::desired_host_count,
-    membership::{Membership, PoolLoad},
-    server::{ClusterHandle, NodeInfo},
-};
 use hook::ScalingHook;
 
 /// Interval between demand samples. The first call to an empty pool waits for the next sample.

@@ -11,6 +11,9 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
+use outpost_call::supervision::Supervisor;
+use outpost_cluster::{Members, Membership, NotReadyReason};
+use outpost_core::util::Backoff;
 use outpost_placement::{
     Hosting, HostingKind, KnownStore, Node as Record, State, StateLocation, peer::Peer as _, scheduler::missing_label,
 };
@@ -18,18 +21,11 @@ use outpost_proto::{
     id::{Incarnation, ModuleName},
     keys::labels,
 };
+use outpost_server::{ClusterHandle, NodeInfo, migration::DriverCommand};
+use outpost_store::node_store::NodeStore;
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep},
-};
-
-use crate::{
-    membership::{Members, Membership, NotReadyReason},
-    migration::DriverCommand,
-    server::{ClusterHandle, NodeInfo},
-    store::node_store::NodeStore,
-    supervision::Supervisor,
-    util::Backoff,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

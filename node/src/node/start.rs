@@ -9,8 +9,26 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
+use outpost_call::{
+    auth::callers::CallPolicy, broadcast::hub::BroadcastHub, call::table::ServiceTable, host::local::TonicService,
+    observe::app_metrics::Metrics,
+};
+use outpost_core::{
+    config::{Configuration, ModuleValues, Settings},
+    executor::Standby,
+    machine::{ClusterClock, Runtimes, TcpListener},
+};
+use outpost_module::{Limits, Resources, StartError, build_resources};
 use outpost_placement::Notice;
 use outpost_proto::id::ModuleName;
+use outpost_raft::LogLoss;
+use outpost_security::{self as security, Acceptor};
+use outpost_server::{
+    ClusterHandle, Frontend, IngressServer, Intake, NodeInfo, NodePhase, SocketTracker, Telemetry,
+    admin::{self as admin_api, guard},
+    health, metrics,
+    migration::{DriverCommand, DriverDeps, LocalityPreference, ModuleDriver, ModuleRuntime, StateCheck},
+};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::JoinSet,
@@ -35,25 +53,8 @@ use super::{
     succession::{self, Succession},
 };
 use crate::{
-    broadcast::hub::BroadcastHub,
-    call::table::ServiceTable,
-    config::{Configuration, ModuleValues, Settings},
-    consensus::LogLoss,
-    executor::Standby,
-    host::local::TonicService,
-    machine::{ClusterClock, Runtimes, TcpListener},
-    migration::{DriverCommand, DriverDeps, LocalityPreference, ModuleDriver, ModuleRuntime, StateCheck},
-    module::{Limits, Program, Resources, StartError, build_resources},
-    observe::{
-        app_metrics::Metrics,
-        export::{Exporter, ExporterConfig, OtelEnv},
-    },
-    security::{self, Acceptor, CallPolicy},
-    server::{
-        ClusterHandle, Frontend, IngressServer, Intake, NodeInfo, NodePhase, SocketTracker, Telemetry,
-        admin::{self as admin_api, guard},
-        health, metrics,
-    },
+    module::program::Program,
+    node::trace_export::{Exporter, ExporterConfig, OtelEnv},
 };
 
 /// Maximum time to delay readiness while waiting for enough voters. Adding a voter takes about ten seconds.

@@ -2,24 +2,22 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use outpost_core::config::Settings;
+use outpost_module::StartError;
 use outpost_placement::{Command, KnownStore, State, StoreReachability};
 use outpost_proto::id::Incarnation;
+use outpost_raft::Log;
+use outpost_server::NodeInfo;
+use outpost_store::{
+    condition::{StoreCondition, StoreIdentity},
+    database::StoreDatabase,
+    engine::StoreError,
+    node_store::NodeStore,
+};
 use tokio::time::{sleep, timeout};
 
 use super::app::App;
-use crate::{
-    config::Settings,
-    consensus::Log,
-    module::StartError,
-    server::NodeInfo,
-    store::{
-        condition::{StoreCondition, StoreIdentity},
-        database::StoreDatabase,
-        engine::StoreError,
-        location::StoreLocation,
-        node_store::NodeStore,
-    },
-};
+use super::store_url;
 
 const NO_STORE: &str = "no store is configured; set the same `store.url` on all nodes";
 /// Delay before retrying a proposal to the placement log.
@@ -47,7 +45,7 @@ impl StorageBackends {
         let durable = app.modules.iter().find(|module| module.uses_store());
         let is_used = durable.is_some() || settings.is_diskless();
         let location = if is_used {
-            StoreLocation::of(settings).map_err(|error| StartError::Store(error.to_string()))?
+            store_url::locate(settings).map_err(|error| StartError::Store(error.to_string()))?
         } else {
             None
         };

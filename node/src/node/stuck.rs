@@ -9,17 +9,14 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
+use outpost_call::supervision::Supervisor;
+use outpost_cluster::{Lifecycle, Members};
 use outpost_placement::{AssignmentChange, Command, Hosting, State, scheduler};
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
+use outpost_raft::{Leadership, view};
+use outpost_server::ClusterHandle;
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
-
-use crate::{
-    consensus::{Leadership, view},
-    membership::{Lifecycle, Members},
-    server::ClusterHandle,
-    supervision::Supervisor,
-};
 
 /// Interval at which the placement is polled during an evacuation.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -132,8 +129,9 @@ fn cluster_can_continue(me: &NodeId, members: &Members, leadership: &Leadership)
 
 #[cfg(test)]
 mod tests {
+    use outpost_cluster::Member;
+
     use super::*;
-    use crate::membership::Member;
 
     #[test]
     fn cluster_survives_only_if_other_live_voters_form_a_quorum() {

@@ -5,18 +5,16 @@ use std::{
     sync::Arc,
 };
 
+use outpost_call::call::{
+    channel::DeclaredCalls,
+    shard::key_field::{KeyReader, ShardLookup},
+};
+use outpost_entity::delivery::routes::OutboxRoutes;
 use outpost_proto::{admin::v1::Subscriber, id::ModuleName, options};
+use outpost_store::dialect::Dialect;
 
 use super::app::App;
-use crate::{
-    call::{
-        channel::DeclaredCalls,
-        shard::key_field::{KeyReader, ShardLookup},
-    },
-    delivery::routes::OutboxRoutes,
-    module::{Module, Program},
-    store::dialect::Dialect,
-};
+use crate::module::{Module, program::Program};
 
 /// Returns every subscriber method in the program.
 fn all(app: &App) -> Vec<Subscriber> {

@@ -27,31 +27,31 @@ use std::{
     time::Duration,
 };
 
+use outpost_cluster::Members;
+use outpost_core::{
+    config::Settings,
+    machine::{StoreLease, Threads, clock},
+};
 use outpost_identity::secret::ClusterSecret;
+use outpost_module::StartError;
 use outpost_placement::State;
 use outpost_proto::id::NodeId;
+use outpost_raft::{
+    Log,
+    log::{Bootstrap, probe::LeaderProbe, timing::Timing},
+};
+use outpost_security::NodeTls;
+use outpost_store::{
+    cluster_record::{ClusterRecord, ClusterTable, Heartbeat, RecordVersion},
+    database::StoreDatabase,
+    engine::StoreError,
+};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    config::Settings,
-    consensus::{
-        Log,
-        log::{Bootstrap, probe::LeaderProbe, timing::Timing},
-    },
-    machine::{StoreLease, Threads, clock},
-    membership::Members,
-    module::StartError,
-    security::NodeTls,
-    store::{
-        cluster_record::{ClusterRecord, ClusterTable, Heartbeat, RecordVersion},
-        database::StoreDatabase,
-        engine::StoreError,
-    },
-};
 use heartbeat::HeartbeatWriter;
 use silence::SilenceTimer;
 

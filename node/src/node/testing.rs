@@ -5,17 +5,16 @@ use std::{
     sync::{Arc, atomic::AtomicI64},
 };
 
+use outpost_module::ServiceSet;
 use parking_lot::Mutex;
 
 use super::App;
-use crate::module::{Module, ServiceSet};
-pub use crate::{
-    machine::NetworkSwitch,
-    module::factory::NoServices,
-    store::{
-        database::StoreFaults,
-        migrations::{MIGRATIONS, Migration, postgres_script},
-    },
+use crate::module::Module;
+pub use outpost_core::machine::NetworkSwitch;
+pub use outpost_module::factory::NoServices;
+pub use outpost_store::{
+    database::StoreFaults,
+    migrations::{MIGRATIONS, Migration, postgres_script},
 };
 
 /// Routes this node's connections to other nodes through `switch`, so that tests can partition the network.

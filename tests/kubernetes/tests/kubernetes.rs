@@ -27,7 +27,7 @@ use tokio::{net::UdpSocket, task::JoinSet};
 const FLEET: &str = env!("CARGO_BIN_EXE_kubernetes-node");
 const SEEDS: &str = r#"cluster.seeds=["kubernetes://nodes:cluster"]"#;
 /// Enables the `resolved seeds` line, which is logged at debug level.
-const DEBUG_DISCOVERY: &str = "log.filter=info,outpost::membership::discovery=debug";
+const DEBUG_DISCOVERY: &str = "log.filter=info,outpost_cluster::discovery=debug";
 
 /// Returns the endpoint conditions of a starting pod whose Service sets `publishNotReadyAddresses`.
 fn starting() -> Value {

@@ -147,7 +147,7 @@ fn names(problem: &str, module: &str) -> bool {
     named.any(|name| name == module || (module == DESK && name == REGISTER))
 }
 
-/// Returns `true` for the messages produced by `no_leader` in `node/src/server/admin/render.rs`.
+/// Returns `true` for the messages produced by `no_leader` in `node/crates/server/src/admin/render.rs`.
 fn lacks_leader(problem: &str) -> bool {
     problem.starts_with("the cluster has no leader") || problem.contains("has not found the leader yet")
 }

@@ -326,7 +326,8 @@ async fn unfinished_deletion_is_listed_and_cannot_be_released() {
         entered.send(()).unwrap();
         on_finish.await.unwrap_err();
     };
-    let update = tokio::spawn(async move {
+    let mut update = tokio::task::JoinSet::new();
+    update.spawn(async move {
         let increment = users.run_after("acme/ada", hold, |count| {
             **count += 1;
             Ok(())
@@ -343,7 +344,7 @@ async fn unfinished_deletion_is_listed_and_cannot_be_released() {
     assert_contains(&desk.run("release acme/").await.failed(1), "while it is being deleted from users");
 
     drop(finish);
-    update.await.unwrap().unwrap_err();
+    update.join_next().await.unwrap().unwrap().unwrap_err();
     assert_eq!(desk.json("delete --prefix acme/ --module users --yes").await["state"], "done");
 }
 

@@ -13,6 +13,19 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
+use outpost_call::{
+    broadcast::{feed, hub::BroadcastHub},
+    call::{slot::Slot, table::ServiceTable},
+    host::local::{GrpcService, TonicService},
+};
+use outpost_cluster::{GossipOptions, Member, Membership, NodeIdentity, Seeds, identity, own_address};
+use outpost_core::{
+    config::Settings,
+    executor::Standby,
+    machine::{ClusterClock, LeaseExpiry, Runtimes, TcpListener, clock, disk, hardware, watchdog},
+    util::{Backoff, first_value},
+};
+use outpost_module::StartError;
 use outpost_placement::{
     Command, CompatChecker, Incompatibility, Interface, ModuleDeclaration, MoveLimits, Node as Record, Registration,
     Rejection, State, StoreReachability,
@@ -23,6 +36,17 @@ use outpost_proto::{
     id::{Epoch, Incarnation, ModuleName, Timestamp},
     protocol::ProtocolLevel,
 };
+use outpost_raft::{
+    Log, LogLoss, PlacementPlanner, ProposeError, known_addresses, lease_renewal,
+    log::{self, Bootstrap, timing::Timing},
+};
+use outpost_security::Acceptor;
+use outpost_server::{
+    ClusterHandle, Frontend, IngressServer, Intake, NodeInfo,
+    migration::{HandoffService, MoveOffers},
+    pool_service, reports,
+};
+use outpost_store::database::StoreDatabase;
 use tokio::{
     sync::{oneshot, watch},
     task::JoinSet,
@@ -32,28 +56,9 @@ use tokio_util::sync::CancellationToken;
 use tonic::server::NamedService;
 
 use super::{Cluster, Lease};
-use crate::{
-    broadcast::{feed, hub::BroadcastHub},
-    call::{slot::Slot, table::ServiceTable},
-    config::Settings,
-    consensus::{
-        Log, LogLoss, PlacementPlanner, ProposeError, known_addresses, lease_renewal,
-        log::{self, Bootstrap, timing::Timing},
-    },
-    executor::Standby,
-    host::local::{GrpcService, TonicService},
-    machine::{ClusterClock, LeaseExpiry, Runtimes, TcpListener, clock, disk, hardware, watchdog},
-    membership::{GossipOptions, Member, Membership, NodeIdentity, Seeds, identity, own_address},
-    migration::{HandoffService, MoveOffers},
-    module::StartError,
-    node::{
-        credentials::NodeCredentials,
-        succession::{Eviction, Succession},
-    },
-    security::Acceptor,
-    server::{ClusterHandle, Frontend, IngressServer, Intake, NodeInfo, pool_service, reports},
-    store::database::StoreDatabase,
-    util::{Backoff, first_value},
+use crate::node::{
+    credentials::NodeCredentials,
+    succession::{Eviction, Succession},
 };
 
 /// Interval between log messages while waiting to join.
@@ -594,7 +599,7 @@ async fn report_wait(view: ClusterHandle, operators: oneshot::Sender<ClusterHand
     // A normal bootstrap can take a few seconds, so the first report is not a warning.
     tracing::info!(status = log.status(), "still waiting to join the cluster");
     loop {
-        for problem in crate::membership::protocol_problems(&members.borrow()) {
+        for problem in outpost_cluster::protocol_problems(&members.borrow()) {
             tracing::error!(problem, "protocol version mismatch may prevent this node from joining");
         }
         sleep(REPORT_INTERVAL).await;

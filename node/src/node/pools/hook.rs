@@ -6,10 +6,9 @@ use std::{
     time::Duration,
 };
 
+use outpost_core::config::PoolSettings;
 use outpost_proto::id::ModuleName;
 use tokio::{process::Command, sync::watch, task::JoinSet, time::timeout};
-
-use crate::config::PoolSettings;
 
 const HOOK_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -28,7 +27,7 @@ enum HookError {
     Exit { program: String, status: ExitStatus },
     #[cfg(feature = "kubernetes-client")]
     #[error(transparent)]
-    Connect(crate::membership::KubernetesError),
+    Connect(outpost_cluster::KubernetesError),
     #[cfg(feature = "kubernetes-client")]
     #[error("failed to scale Deployment `{name}`: {error}")]
     Scale { name: String, error: Box<kube::Error> },
@@ -110,7 +109,7 @@ async fn call(settings: &PoolSettings, hosts: u16) -> Result<(), HookError> {
     if let Some(name) = &settings.deployment {
         use kube::api::{Api, Patch, PatchParams};
         let api = Api::<k8s_openapi::api::apps::v1::Deployment>::default_namespaced(
-            crate::membership::kubernetes_client().await.map_err(HookError::Connect)?,
+            outpost_cluster::kubernetes_client().await.map_err(HookError::Connect)?,
         );
         let patch = Patch::Merge(serde_json::json!({"spec": {"replicas": hosts}}));
         api.patch_scale(name, &PatchParams::default(), &patch)

@@ -6,20 +6,17 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use outpost_cluster::Members;
+use outpost_core::machine::{CoarseInstant, StoreLease};
 use outpost_placement::State;
+use outpost_raft::{Log, log::timing::Timing};
+use outpost_store::{
+    cluster_record::{ClusterTable, Heartbeat},
+    engine::StoreError,
+};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
-};
-
-use crate::{
-    consensus::{Log, log::timing::Timing},
-    machine::{CoarseInstant, StoreLease},
-    membership::Members,
-    store::{
-        cluster_record::{ClusterTable, Heartbeat},
-        engine::StoreError,
-    },
 };
 
 /// Minimum interval between writes, which turns a burst of log entries into a single copy.

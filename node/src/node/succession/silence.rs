@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use outpost_store::cluster_record::RecordVersion;
 use tokio::time::Instant;
-
-use crate::store::cluster_record::RecordVersion;
 
 /// A timer that runs for as long as successive reads return the same version of the record.
 ///

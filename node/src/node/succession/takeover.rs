@@ -14,10 +14,11 @@
 
 use std::{convert::Infallible, future::pending, sync::atomic::Ordering::Relaxed, time::Duration};
 
+use outpost_module::StartError;
+use outpost_raft::Log;
 use tokio::time::{Instant, sleep};
 
 use super::{ClusterStatus, POLL_INTERVAL, RETRY_DELAY, SilenceTimer, Succession, list};
-use crate::{consensus::Log, module::StartError};
 
 /// Interval between warnings while a node waits for another one to stop.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);

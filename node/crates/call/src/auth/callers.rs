@@ -1,0 +1,512 @@
+//! Client authentication, and authorization of calls from clients and modules.
+//!
+//! Clients are checked on the node that receives their call, and modules are checked on the node they run on. Repeating
+//! the module check on the destination node would add nothing, because it would have to trust the calling node anyway.
+//!
+//! **Invariant:** a client's identity is always verified by the ingress node, which discards any identity metadata
+//! supplied by the client.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use arc_swap::ArcSwap;
+use http::{HeaderMap, header};
+use outpost_core::{
+    config::{AuthMode, AuthSettings, JwtSettings},
+    debug_fields,
+    machine::clock,
+};
+use outpost_proto::id::ModuleName;
+use outpost_security::{
+    TrustError,
+    files::{ConfiguredFile, FileValue, Reloadable},
+};
+
+use super::{
+    caller_policy::{AuthPolicy, CallKey, PolicyDecision, PolicyError},
+    client::ClientIdentity,
+    issuer_keys::IssuerKeys,
+    tokens::{JwtError, JwtValidator},
+};
+
+/// The identity from a client's TLS certificate. This is added as an extension to every request on the connection.
+#[derive(Debug, Clone)]
+pub struct ClientCertificate {
+    client: Arc<ClientIdentity>,
+    /// Expiration time of the certificate, relative to the Unix epoch.
+    expires: Duration,
+}
+
+impl ClientCertificate {
+    pub fn new(name: String, expires: Duration) -> Self {
+        Self { client: Arc::new(ClientIdentity::new(Some(name), None)), expires }
+    }
+}
+
+/// Error returned when a call is denied. The call never reaches the module.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CallDenial {
+    #[error("{0}")]
+    Token(#[from] JwtError),
+    #[error("client certificate has expired; reconnect with a valid certificate")]
+    Expired,
+    #[error("module `{0}` requires authentication; send a token or a client certificate")]
+    Anonymous(ModuleName),
+    #[error(
+        "method `{method}` of module `{module}` is private; to allow calls from clients, register the module with \
+         `.public_methods([\"{method}\"])`"
+    )]
+    Private { module: ModuleName, method: String },
+    #[error("client is not allowed to call module `{module}`: {reason}")]
+    Client { module: ModuleName, reason: &'static str },
+    #[error("module `{from}` is not allowed to call module `{module}`: {reason}")]
+    Module { from: ModuleName, module: ModuleName, reason: String },
+}
+
+impl CallDenial {
+    /// Metric label values for the denial reasons.
+    pub const REASONS: [&str; 5] = ["token", "expired", "anonymous", "client", "module"];
+
+    fn reason(&self) -> usize {
+        match self {
+            Self::Token(_) => 0,
+            Self::Expired => 1,
+            Self::Anonymous(_) => 2,
+            Self::Private { .. } | Self::Client { .. } => 3,
+            Self::Module { .. } => 4,
+        }
+    }
+}
+
+/// The calling side of a module dependency, along with a cached policy decision.
+///
+/// Handles check the policy before every call. A policy lookup would cost about as much as an in-process call, so the
+/// result is cached until the policy changes.
+#[derive(Debug)]
+pub struct CallingModule {
+    pub module: ModuleName,
+    /// The policy version that is known to allow all of the callee's methods, or 0 if there is none.
+    allow_all_version: AtomicU64,
+    /// The policy version that is known to deny some of the callee's methods, or 0 if there is none. While this version
+    /// is in effect, each call must be checked individually.
+    check_each_version: AtomicU64,
+}
+
+impl CallingModule {
+    pub fn new(module: ModuleName) -> Self {
+        Self { module, allow_all_version: AtomicU64::new(0), check_each_version: AtomicU64::new(0) }
+    }
+}
+
+/// The source of the keys that verify tokens.
+enum TokenKeys {
+    File(Arc<FileValue<JwtValidator>>),
+    Issuer(Arc<IssuerKeys>),
+}
+
+impl TokenKeys {
+    fn load(settings: &JwtSettings) -> Result<Self, TrustError> {
+        let Some(path) = settings.key_file() else {
+            return Ok(Self::Issuer(Arc::new(IssuerKeys::new(settings.clone()))));
+        };
+        let settings = settings.clone();
+        let keys = FileValue::load(vec![ConfiguredFile::new("auth.jwt.keys", path)], move |files, contents| {
+            JwtValidator::new(&contents[0], &settings).map_err(|problem| files[0].invalid(problem))
+        });
+        Ok(Self::File(Arc::new(keys?)))
+    }
+
+    fn check(&self, token: &str) -> Result<Arc<ClientIdentity>, JwtError> {
+        match self {
+            Self::File(keys) => keys.now().check(token, now()),
+            Self::Issuer(keys) => keys.validator().as_ref().ok_or(JwtError::Signature)?.check(token, now()),
+        }
+    }
+
+    fn reloadable(&self) -> Arc<dyn Reloadable> {
+        match self {
+            Self::File(keys) => Arc::clone(keys) as _,
+            Self::Issuer(keys) => Arc::clone(keys) as _,
+        }
+    }
+}
+
+/// The result of admitting a client's call.
+#[derive(Debug, Default)]
+pub struct ClientAccess {
+    /// The client's identity, or `None` if it is anonymous.
+    pub client: Option<Arc<ClientIdentity>>,
+    /// A check that the call still has to pass before it can be dispatched.
+    pub key_check: Option<Box<KeyCheck>>,
+}
+
+/// The part of a call's authorization that has to wait for its request, because it depends on the key (INV-29).
+#[derive(Debug)]
+pub struct KeyCheck {
+    policy: CallPolicy,
+    client: Option<Arc<ClientIdentity>>,
+}
+
+impl KeyCheck {
+    /// Checks that the policy allows the client to call the method with `key`.
+    pub fn check(&self, module: &ModuleName, path: &str, key: &[u8]) -> Result<(), CallDenial> {
+        let decision = self.policy.decide(module, path, self.client.as_deref(), CallKey::Known(key));
+        decision.map(drop).inspect_err(|denied| self.policy.record_denial(denied))
+    }
+}
+
+/// A cheaply cloneable handle that authorizes calls from clients and modules.
+///
+/// By default, any client can call any public method.
+#[derive(Clone, Default)]
+pub struct CallPolicy(Arc<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    policy: Option<Arc<FileValue<AuthPolicy>>>,
+    tokens: Option<TokenKeys>,
+    mode: AuthMode,
+    /// Keys of the audit warnings that have already been logged. Keys never contain client input, so the set is
+    /// bounded.
+    warned: ArcSwap<HashSet<String>>,
+    /// Number of denied calls, by reason.
+    denied: [AtomicU64; CallDenial::REASONS.len()],
+    /// Number of calls that were only allowed because of audit mode, by reason.
+    audited: [AtomicU64; CallDenial::REASONS.len()],
+}
+
+debug_fields!(CallPolicy {});
+
+impl CallPolicy {
+    /// Loads the policy and the JWT keys, if they are configured.
+    ///
+    /// `known` maps the program's modules to their services, and `certificates` indicates whether the ingress requests
+    /// client certificates.
+    ///
+    /// # Errors
+    /// Returns an error if a file is unreadable or invalid, or if the policy refers to an unknown module or service.
+    pub fn load(
+        settings: &AuthSettings,
+        known: BTreeMap<ModuleName, Vec<String>>,
+        certificates: bool,
+    ) -> Result<Self, TrustError> {
+        let tokens = settings.jwt.is_some();
+        let policy = settings.policy.as_ref().map(|path| {
+            FileValue::load(vec![ConfiguredFile::new("auth.policy", path)], move |files, contents| {
+                let text = String::from_utf8_lossy(&contents[0]);
+                // A failed `generate > policy.toml` must not open every module.
+                if text.trim().is_empty() {
+                    return Err(files[0].invalid(PolicyError::Empty));
+                }
+                let policy = AuthPolicy::parse(&text).map_err(|error| files[0].invalid(error))?;
+                validate_policy(&policy, &known, tokens, certificates).map_err(|error| files[0].invalid(error))?;
+                Ok(policy)
+            })
+        });
+        let policy = policy.transpose()?.map(Arc::new);
+        let tokens = settings.jwt.as_ref().map(TokenKeys::load).transpose()?;
+        Ok(Self(Arc::new(Inner { policy, tokens, mode: settings.mode, ..Inner::default() })))
+    }
+
+    /// Returns the files to watch for changes.
+    pub fn watched_files(&self) -> impl Iterator<Item = Arc<dyn Reloadable>> {
+        let policy = self.0.policy.clone().map(|policy| policy as Arc<dyn Reloadable>);
+        policy.into_iter().chain(self.0.tokens.as_ref().map(TokenKeys::reloadable))
+    }
+
+    /// Returns the token keys if they are fetched from the issuer. The caller must load them and keep them fresh.
+    pub fn issuer_keys(&self) -> Option<&Arc<IssuerKeys>> {
+        match &self.0.tokens {
+            Some(TokenKeys::Issuer(keys)) => Some(keys),
+            Some(TokenKeys::File(_)) | None => None,
+        }
+    }
+
+    /// Returns a future to wait for before admitting a request, if the key of its token is being fetched.
+    pub fn fetch_token_key(&self, headers: &HeaderMap) -> Option<impl Future<Output = ()> + Send + use<>> {
+        self.issuer_keys()?.fetch_key_for(bearer(headers).ok()??)
+    }
+
+    /// Authenticates a client and checks that it is allowed to call a public method.
+    ///
+    /// `key` is either absent or pending. In the latter case, the result can include a [`KeyCheck`].
+    ///
+    /// # Errors
+    /// Returns an error if the token or certificate is invalid, or if the policy denies the call.
+    pub fn admit(
+        &self,
+        module: &ModuleName,
+        path: &str,
+        headers: &HeaderMap,
+        peer_cert: Option<&ClientCertificate>,
+        key: CallKey<'_>,
+    ) -> Result<ClientAccess, CallDenial> {
+        let admitted = self.client(headers, peer_cert).and_then(|client| {
+            let mut key_check = None;
+            if self.decide(module, path, client.as_deref(), key)? == PolicyDecision::DependsOnKey {
+                key_check = Some(Box::new(KeyCheck { policy: self.clone(), client: client.clone() }));
+            }
+            Ok(ClientAccess { client, key_check })
+        });
+        if let Err(denied) = &admitted {
+            self.record_denial(denied);
+        }
+        admitted
+    }
+
+    /// Records a denied call in the metrics.
+    pub fn record_denial(&self, denied: &CallDenial) {
+        count(&self.0.denied, denied);
+    }
+
+    /// Returns the number of denied calls and audit-mode violations for each of [`CallDenial::REASONS`].
+    pub fn counts(&self) -> impl Iterator<Item = (&'static str, u64, u64)> {
+        let counts = self.0.denied.iter().zip(&self.0.audited);
+        CallDenial::REASONS.into_iter().zip(counts).map(|(reason, (denied, audited))| {
+            (reason, denied.load(Ordering::Relaxed), audited.load(Ordering::Relaxed))
+        })
+    }
+
+    /// Builds the client's identity from its certificate and bearer token.
+    ///
+    /// # Errors
+    /// Returns an error if the certificate has expired or the token is invalid.
+    fn client(
+        &self,
+        headers: &HeaderMap,
+        peer_cert: Option<&ClientCertificate>,
+    ) -> Result<Option<Arc<ClientIdentity>>, CallDenial> {
+        // A connection can outlive its certificate, so check for expiry on every call.
+        if peer_cert.is_some_and(|peer_cert| peer_cert.expires <= now()) {
+            return Err(CallDenial::Expired);
+        }
+        let peer_cert = peer_cert.map(|peer_cert| &peer_cert.client);
+        let token = match self.token(headers) {
+            Ok(token) => token,
+            Err(bad) => {
+                // In audit mode, the call continues as if it had no token.
+                self.unless_audited(bad.into(), "", ToString::to_string)?;
+                None
+            }
+        };
+        Ok(match (peer_cert, token) {
+            (Some(peer_cert), Some(token)) => {
+                let name = peer_cert.certificate().map(ToOwned::to_owned);
+                Some(Arc::new(ClientIdentity::new(name, token.token().cloned())))
+            }
+            (Some(peer_cert), None) => Some(Arc::clone(peer_cert)),
+            (None, token) => token,
+        })
+    }
+
+    /// Validates the bearer token. Returns `None` if there is no token or JWT validation is not configured.
+    fn token(&self, headers: &HeaderMap) -> Result<Option<Arc<ClientIdentity>>, JwtError> {
+        let Some(tokens) = &self.0.tokens else { return Ok(None) };
+        let Some(token) = bearer(headers)? else { return Ok(None) };
+        tokens.check(token).map(Some)
+    }
+
+    /// Evaluates the policy for a client's call to a public method. Returns an error if it must not proceed.
+    fn decide(
+        &self,
+        module: &ModuleName,
+        path: &str,
+        client: Option<&ClientIdentity>,
+        key: CallKey<'_>,
+    ) -> Result<PolicyDecision, CallDenial> {
+        let Some(policy) = &self.0.policy else { return Ok(PolicyDecision::Allowed) };
+        let decision = policy.now().client(module, path, client, key);
+        let denied = |reason| CallDenial::Client { module: module.clone(), reason };
+        let denial = match decision {
+            PolicyDecision::Allowed | PolicyDecision::DependsOnKey => return Ok(decision),
+            PolicyDecision::Anonymous => CallDenial::Anonymous(module.clone()),
+            PolicyDecision::NotOwner if key == CallKey::Absent => denied(
+                "`auth.policy` only allows the owner of the key, which requires a sharded module and a method that takes \
+                 a single request with a key",
+            ),
+            PolicyDecision::NotOwner => denied("`auth.policy` only allows the owner of this key"),
+            PolicyDecision::Denied => denied("denied by `auth.policy`"),
+        };
+        self.unless_audited(denial, path, |_| format!("{module} {decision:?}"))?;
+        Ok(decision)
+    }
+
+    /// Returns `true` if the policy is being enforced and denies all clients access to the method.
+    pub fn is_closed(&self, module: &ModuleName, path: &str) -> bool {
+        let Some(policy) = &self.0.policy else { return false };
+        self.0.mode == AuthMode::Enforce && policy.current().is_closed(module, path)
+    }
+
+    /// Like `CallPolicy::authorize_module`, but uses the decision cached in `from` when possible.
+    ///
+    /// # Errors
+    /// Returns an error if the policy denies the call.
+    #[inline]
+    pub fn authorize_caller(&self, from: &CallingModule, module: &ModuleName, path: &str) -> Result<(), CallDenial> {
+        match &self.0.policy {
+            Some(policy) if from.allow_all_version.load(Ordering::Relaxed) != policy.version() => {
+                self.authorize_caller_slow(policy, from, module, path)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn authorize_caller_slow(
+        &self,
+        policy: &FileValue<AuthPolicy>,
+        from: &CallingModule,
+        module: &ModuleName,
+        path: &str,
+    ) -> Result<(), CallDenial> {
+        // Read the version before the policy. If the policy changes in between, we cache a stale version and the next
+        // call checks again.
+        let version = policy.version();
+        if from.check_each_version.load(Ordering::Relaxed) != version {
+            if policy.now().allows_all_methods(&from.module, module) {
+                from.allow_all_version.store(version, Ordering::Relaxed);
+                return Ok(());
+            }
+            from.check_each_version.store(version, Ordering::Relaxed);
+        }
+        self.authorize_module(&from.module, module, path)
+    }
+
+    /// Checks whether `from` is allowed to call a method of another module.
+    ///
+    /// # Errors
+    /// Returns an error if the policy denies the call.
+    pub(crate) fn authorize_module(
+        &self,
+        from: &ModuleName,
+        module: &ModuleName,
+        path: &str,
+    ) -> Result<(), CallDenial> {
+        let Some(policy) = &self.0.policy else { return Ok(()) };
+        // The built-in module only stores and paces calls. The policy applies when they are delivered.
+        if policy.now().allows(from, module, path) || path.starts_with("/outpost.cluster.v1.Queues/") {
+            return Ok(());
+        }
+        let reason = format!("`auth.policy` denies access to {path}");
+        self.deny_module(from, module, path, reason)
+    }
+
+    /// Denies a call to a module that the caller has not declared as a dependency. In audit mode, the call is logged
+    /// and allowed.
+    ///
+    /// # Errors
+    /// Returns an error unless audit mode is enabled.
+    #[cold]
+    pub fn undeclared(&self, from: &ModuleName, module: &ModuleName, path: &str) -> Result<(), CallDenial> {
+        let reason = format!("undeclared dependency; add `.depends_on(\"{module}\")` to the caller's registration");
+        self.deny_module(from, module, path, reason)
+    }
+
+    #[cold]
+    fn deny_module(
+        &self,
+        from: &ModuleName,
+        module: &ModuleName,
+        path: &str,
+        reason: String,
+    ) -> Result<(), CallDenial> {
+        let denied = CallDenial::Module { from: from.clone(), module: module.clone(), reason };
+        let admitted = self.unless_audited(denied, path, |_| format!("{from} {module}"));
+        if let Err(denied) = &admitted {
+            self.record_denial(denied);
+        }
+        admitted
+    }
+
+    /// Returns the denial as an error, or records it and returns `Ok` in audit mode.
+    ///
+    /// In audit mode, a warning is logged once per `key`. Keys must not contain client input, or clients could flood
+    /// the log.
+    fn unless_audited(
+        &self,
+        denied: CallDenial,
+        path: &str,
+        key: impl FnOnce(&CallDenial) -> String,
+    ) -> Result<(), CallDenial> {
+        if self.0.mode == AuthMode::Enforce {
+            return Err(denied);
+        }
+        count(&self.0.audited, &denied);
+        if self.is_first(&key(&denied)) {
+            tracing::warn!(method = path, reason = %denied, "call would be denied with `auth.mode = \"enforce\"`");
+        }
+        Ok(())
+    }
+
+    fn is_first(&self, what: &str) -> bool {
+        // Fast path: the warning has almost always been logged already, so avoid cloning the set.
+        if self.0.warned.load().contains(what) {
+            return false;
+        }
+        let before = self.0.warned.rcu(|warned| {
+            let mut warned = HashSet::clone(warned);
+            warned.insert(what.to_owned());
+            warned
+        });
+        !before.contains(what)
+    }
+}
+
+/// Returns the current time relative to the Unix epoch.
+fn now() -> Duration {
+    Duration::from_millis(clock::wall().0)
+}
+
+#[cold]
+fn count(counts: &[AtomicU64; CallDenial::REASONS.len()], denied: &CallDenial) {
+    counts[denied.reason()].fetch_add(1, Ordering::Relaxed);
+}
+
+/// Validates a policy against the program and its configuration.
+///
+/// Every module and service in the policy must exist, since a misspelled rule would silently have no effect. Any kind
+/// of credential that the policy requires must also be enabled.
+pub fn validate_policy(
+    policy: &AuthPolicy,
+    known: &BTreeMap<ModuleName, Vec<String>>,
+    tokens: bool,
+    certificates: bool,
+) -> Result<(), PolicyError> {
+    if policy.requires_tokens() && !tokens {
+        return Err(PolicyError::TokensNotConfigured);
+    }
+    if policy.requires_certificates() && !certificates {
+        return Err(PolicyError::CertificatesNotConfigured);
+    }
+    for module in policy.modules() {
+        let Some(services) = known.get(module) else {
+            return Err(PolicyError::UnknownModule { module: module.clone(), known: known.keys().cloned().collect() });
+        };
+        if let Some(service) = policy.services(module).find(|service| !services.iter().any(|known| known == service)) {
+            let service = service.to_owned();
+            return Err(PolicyError::UnknownService { module: module.clone(), service, known: services.clone() });
+        }
+    }
+    Ok(())
+}
+
+/// Extracts the bearer token from the `authorization` header, if present (RFC 6750, section 2.1).
+pub fn bearer(headers: &HeaderMap) -> Result<Option<&str>, JwtError> {
+    let mut values = headers.get_all(header::AUTHORIZATION).iter();
+    // Reject multiple `authorization` headers, because it would be ambiguous which one applies.
+    let (Some(value), None) = (values.next(), values.next()) else {
+        return if headers.contains_key(header::AUTHORIZATION) { Err(JwtError::Malformed) } else { Ok(None) };
+    };
+    let value = value.to_str().map_err(|_| JwtError::Malformed)?;
+    let (scheme, token) = value.split_once([' ', '\t']).unwrap_or((value, ""));
+    // Other authentication schemes are left for the module to handle.
+    Ok(scheme.eq_ignore_ascii_case("bearer").then(|| token.trim()))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,163 @@
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+use serde_json::json;
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+    net::TcpListener,
+    task::JoinSet,
+};
+
+use super::*;
+use crate::auth::tokens::tests::{Issuer, claims, settings};
+
+/// An HTTP server that sends the same response to every request.
+struct Server {
+    url: String,
+    response: Arc<Mutex<String>>,
+    requests: Arc<AtomicUsize>,
+    tasks: JoinSet<()>,
+}
+
+impl Server {
+    async fn start() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let mut server = Self { url, response: Arc::default(), requests: Arc::default(), tasks: JoinSet::new() };
+        let response = Arc::clone(&server.response);
+        let requests = Arc::clone(&server.requests);
+        server.tasks.spawn(async move {
+            loop {
+                let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+                while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
+                requests.fetch_add(1, SeqCst);
+                let response = response.lock().clone();
+                lines.get_mut().write_all(response.as_bytes()).await.unwrap();
+            }
+        });
+        server
+    }
+
+    fn respond(&self, head: &str, body: &str) {
+        *self.response.lock() = format!("HTTP/1.1 {head}\r\nconnection: close\r\n\r\n{body}");
+    }
+
+    fn publish(&self, issuer: &Issuer) {
+        self.respond("200 OK", &json!({"keys": [issuer.jwk()]}).to_string());
+    }
+
+    /// Loads the keys from this server and keeps them up to date.
+    async fn follow(&mut self) -> Arc<IssuerKeys> {
+        let keys = Arc::new(IssuerKeys::new(JwtSettings { keys: self.url.clone(), ..settings() }));
+        keys.load().await.unwrap();
+        self.tasks.spawn(Arc::clone(&keys).keep_fresh());
+        keys
+    }
+}
+
+/// Validates a new token from `issuer` in the same way as the ingress.
+async fn accepts(keys: &IssuerKeys, issuer: &Issuer) -> bool {
+    let token = issuer.token(&claims(&json!({})));
+    if let Some(fetch) = keys.fetch_key_for(&token) {
+        fetch.await;
+    }
+    keys.validator().as_ref().unwrap().check(&token, Duration::ZERO).is_ok()
+}
+
+/// Moves the clock forward. It only stays paused briefly, because it would otherwise skip ahead during network I/O.
+async fn skip(time: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(time).await;
+    tokio::time::resume();
+}
+
+async fn until(condition: impl Fn() -> bool) {
+    let started = Instant::now();
+    while !condition() {
+        assert!(started.elapsed() < FETCH_TIMEOUT, "the keys should have been fetched");
+        sleep(Duration::from_millis(5)).await;
+    }
+}
+
+#[tokio::test]
+async fn unknown_keys_cause_one_fetch_per_minute() {
+    let [first, second, third] = ["1", "2", "3"].map(Issuer::new);
+    let mut server = Server::start().await;
+    server.publish(&first);
+    let keys = server.follow().await;
+    assert!(accepts(&keys, &first).await);
+
+    server.publish(&second);
+    assert_eq!(tokio::join!(accepts(&keys, &second), accepts(&keys, &second)), (true, true));
+    assert!(!accepts(&keys, &first).await, "the old key has been withdrawn");
+    server.publish(&third);
+    assert!(!accepts(&keys, &third).await);
+    assert_eq!(server.requests.load(SeqCst), 2);
+
+    skip(ON_DEMAND_INTERVAL).await;
+    assert!(accepts(&keys, &third).await);
+    assert_eq!(server.requests.load(SeqCst), 3);
+}
+
+#[tokio::test]
+async fn keys_outlast_an_outage_and_are_replaced_after_it() {
+    let [first, second] = ["1", "2"].map(Issuer::new);
+    let mut server = Server::start().await;
+    server.publish(&first);
+    let keys = server.follow().await;
+    tokio::task::yield_now().await;
+
+    server.respond("200 OK", r#"{"keys": []}"#);
+    skip(REFRESH_INTERVAL).await;
+    until(|| keys.fault().is_some()).await;
+    assert!(keys.fault().unwrap().contains("no signing key"));
+    assert!(accepts(&keys, &first).await);
+
+    server.publish(&second);
+    skip(RETRY_DELAY).await;
+    until(|| keys.fault().is_none()).await;
+    assert!(!accepts(&keys, &first).await && accepts(&keys, &second).await);
+}
+
+#[tokio::test]
+async fn restarted_node_uses_its_previous_keys_until_the_issuer_returns() {
+    let [first, second] = ["1", "2"].map(Issuer::new);
+    let mut server = Server::start().await;
+    server.publish(&first);
+    let fallback_keys = server.follow().await.key_set();
+    let settings = JwtSettings { keys: server.url.clone(), fallback_keys, ..settings() };
+
+    server.respond("503 Service Unavailable", "");
+    let keys = Arc::new(IssuerKeys::new(settings.clone()));
+    keys.load().await.unwrap();
+    assert!(keys.fault().unwrap().contains("503") && accepts(&keys, &first).await);
+
+    server.tasks.spawn(Arc::clone(&keys).keep_fresh());
+    tokio::task::yield_now().await;
+    server.publish(&second);
+    skip(RETRY_DELAY).await;
+    until(|| keys.fault().is_none()).await;
+    assert!(!accepts(&keys, &first).await);
+
+    let keys = IssuerKeys::new(settings);
+    keys.load().await.unwrap();
+    assert!(accepts(&keys, &second).await, "the issuer's keys should take precedence");
+}
+
+#[tokio::test]
+async fn errors_say_what_to_change() {
+    let server = Server::start().await;
+    let metadata = |issuer: &str, url: &str| json!({"issuer": issuer, "jwks_uri": url}).to_string();
+    for (head, body, expected) in [
+        ("404 Not Found", String::new(), "/.well-known/openid-configuration: the server responded with 404"),
+        ("302 Found\r\nlocation: /login", String::new(), "redirected to \"/login\""),
+        ("200 OK", "<html>".to_owned(), "set `auth.jwt.keys` to the URL"),
+        ("200 OK", metadata("https://other.example", &server.url), "the provider's issuer is `https://other.example`"),
+        ("200 OK", metadata(&server.url, "http://id.example/keys"), "set `auth.jwt.allow_plaintext`"),
+        ("200 OK", metadata(&server.url, "file:///keys"), "not a valid https:// URL"),
+    ] {
+        server.respond(head, &body);
+        let keys = IssuerKeys::new(JwtSettings { issuer: server.url.clone(), ..settings() });
+        let error = keys.refresh().await.unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}

@@ -1,0 +1,381 @@
+//! Validation of client JSON Web Tokens (RFC 7519) against a JWK Set (RFC 7517).
+//!
+//! The allowed algorithms come from the node's configuration rather than from the token (RFC 8725, section 3.1), and
+//! each key is only used with the algorithms it is intended for. Valid tokens are cached, because verifying a signature
+//! takes longer than a typical call.
+
+use std::{fmt, num::NonZeroUsize, sync::Arc, time::Duration};
+
+use data_encoding::BASE64URL_NOPAD;
+use lru::LruCache;
+use outpost_core::config::{JwtSettings, TokenAlgorithm};
+use outpost_identity::crypto::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
+use parking_lot::Mutex;
+use serde::{
+    Deserialize,
+    de::{DeserializeOwned, IntoDeserializer as _},
+};
+use serde_json::{Map, Number, Value};
+
+use super::client::{ClientIdentity, MAX_IDENTITY_SIZE, Token};
+
+/// Maximum number of keys in a JWK Set.
+const MAX_KEYS: usize = 64;
+/// Maximum number of keys to try per token. This limits the work that an attacker can cause by sending tokens without a
+/// key ID.
+const MAX_KEYS_TRIED: usize = 4;
+/// Capacity of the cache of validated tokens.
+const CACHE_CAPACITY: NonZeroUsize = NonZeroUsize::new(10_000).expect("the capacity is nonzero");
+
+/// Validates JWTs against the configured keys, issuer and audiences.
+pub struct JwtValidator {
+    keys: Vec<VerificationKey>,
+    issuer: String,
+    audiences: Vec<String>,
+    algorithms: Vec<TokenAlgorithm>,
+    leeway: Duration,
+    scopes_claim: String,
+    /// The claims that are passed on to modules, or `None` for all of them.
+    claims: Option<Vec<String>>,
+    /// Cache of validated tokens, keyed by hash.
+    cache: Mutex<LruCache<blake3::Hash, ValidToken>>,
+}
+
+/// A verified token's validity period and client identity.
+type ValidToken = (ValidityPeriod, Arc<ClientIdentity>);
+
+struct VerificationKey {
+    id: Option<String>,
+    /// Algorithms that this key can be used with.
+    algorithms: Vec<TokenAlgorithm>,
+    key: PublicKey,
+}
+
+enum PublicKey {
+    Rsa {
+        modulus: Vec<u8>,
+        exponent: Vec<u8>,
+    },
+    /// An encoded point on an elliptic curve.
+    Point(Vec<u8>),
+}
+
+#[derive(Deserialize)]
+struct JwkSet {
+    keys: Vec<Jwk>,
+}
+
+/// The members of a JSON Web Key that are relevant to verification (RFC 7518, section 6, and RFC 8037).
+#[derive(Deserialize)]
+struct Jwk {
+    kty: String,
+    kid: Option<String>,
+    alg: Option<String>,
+    r#use: Option<String>,
+    crv: Option<String>,
+    x: Option<String>,
+    y: Option<String>,
+    n: Option<String>,
+    e: Option<String>,
+}
+
+/// The validity period of a token, in seconds since the Unix epoch.
+#[derive(Debug, Clone, Copy)]
+struct ValidityPeriod {
+    expires: f64,
+    not_before: f64,
+}
+
+impl ValidityPeriod {
+    fn check(self, now: Duration, leeway: Duration) -> Result<(), JwtError> {
+        let now = now.as_secs_f64();
+        let leeway = leeway.as_secs_f64();
+        // A token must be rejected on or after its expiration time (RFC 7519, section 4.1.4).
+        if now >= self.expires + leeway {
+            return Err(JwtError::Expired);
+        }
+        if now + leeway < self.not_before {
+            return Err(JwtError::NotYetValid);
+        }
+        Ok(())
+    }
+}
+
+/// Error returned when a JWT is rejected. It never contains any part of the token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum JwtError {
+    #[error("bearer token is not a valid JWT")]
+    Malformed,
+    #[error("token signature algorithm is not allowed by `auth.jwt.algorithms`")]
+    Algorithm,
+    #[error("token signature does not match any of the issuer's keys (`auth.jwt.keys`)")]
+    Signature,
+    #[error("token issuer does not match `auth.jwt.issuer`")]
+    Issuer,
+    #[error("token audience does not match `auth.jwt.audiences`")]
+    Audience,
+    #[error("token has expired")]
+    Expired,
+    #[error("token is not valid yet")]
+    NotYetValid,
+    #[error("token has missing or invalid claims; `iss`, `sub`, `aud` and `exp` are required")]
+    Claims,
+    #[error("token claims exceed the limit of 8 KiB; list the ones that modules need in `auth.jwt.claims`")]
+    TooLong,
+}
+
+/// Error returned when a JWK Set is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum KeySetError {
+    #[error("invalid JWK Set: {0}; expected {{\"keys\": [...]}} as defined in RFC 7517")]
+    Json(serde_json::Error),
+    #[error("JWK Set contains {0} keys, which exceeds the limit of {MAX_KEYS}")]
+    TooManyKeys(usize),
+    #[error("JWK Set contains no signing key for any of the allowed algorithms ({})", .algorithms.join(", "))]
+    NoUsableKey { algorithms: Vec<String> },
+    #[error("invalid key {} in JWK Set: `{member}` is missing or is not valid base64url", .id.as_deref().unwrap_or("without a `kid`"))]
+    InvalidKey { id: Option<String>, member: &'static str },
+}
+
+#[derive(Debug, Deserialize)]
+struct Claims {
+    iss: String,
+    sub: String,
+    aud: Audience,
+    exp: Number,
+    nbf: Option<Number>,
+}
+
+/// The `aud` claim, which can be either a single string or an array (RFC 7519, section 4.1.3).
+#[derive(Debug, Deserialize)]
+#[serde(untagged)]
+enum Audience {
+    One(String),
+    Many(Vec<String>),
+}
+
+/// The JWT header fields that are relevant to validation.
+#[derive(Debug, Deserialize)]
+struct Header {
+    alg: String,
+    kid: Option<String>,
+    /// Critical extensions. We don't support any, so a token that has this field is rejected.
+    crit: Option<Value>,
+}
+
+impl Header {
+    /// Parses the header from the signed portion of a token (`header.payload`).
+    fn of(message: &str) -> Result<Self, JwtError> {
+        let (header, _) = message.split_once('.').ok_or(JwtError::Malformed)?;
+        let header: Self = decode_json(header).ok_or(JwtError::Malformed)?;
+        if header.crit.is_some() { Err(JwtError::Malformed) } else { Ok(header) }
+    }
+}
+
+/// Decodes the header or the payload of a token.
+fn decode_json<T: DeserializeOwned>(part: &str) -> Option<T> {
+    serde_json::from_slice(&BASE64URL_NOPAD.decode(part.as_bytes()).ok()?).ok()
+}
+
+/// Parses an algorithm name. Returns `None` if the algorithm is not supported.
+fn parse_algorithm(name: &str) -> Option<TokenAlgorithm> {
+    let parsed: Result<_, serde::de::value::Error> = TokenAlgorithm::deserialize(name.into_deserializer());
+    parsed.ok()
+}
+
+impl fmt::Debug for JwtValidator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let keys: Vec<_> = self.keys.iter().map(|key| &key.id).collect();
+        f.debug_struct("JwtValidator").field("issuer", &self.issuer).field("keys", &keys).finish_non_exhaustive()
+    }
+}
+
+impl JwtValidator {
+    /// Creates a validator from a JSON-encoded JWK Set.
+    ///
+    /// # Errors
+    /// Returns an error if the set is malformed, is too large, or contains no usable keys.
+    pub fn new(set: &[u8], settings: &JwtSettings) -> Result<Self, KeySetError> {
+        let set: JwkSet = serde_json::from_slice(set).map_err(KeySetError::Json)?;
+        if set.keys.len() > MAX_KEYS {
+            return Err(KeySetError::TooManyKeys(set.keys.len()));
+        }
+        let algorithms = settings.algorithms.clone();
+        let keys =
+            set.keys.iter().filter_map(|jwk| VerificationKey::of(jwk, &algorithms)).collect::<Result<Vec<_>, _>>()?;
+        if keys.is_empty() {
+            let algorithms = algorithms.iter().map(|algorithm| format!("{algorithm:?}")).collect();
+            return Err(KeySetError::NoUsableKey { algorithms });
+        }
+        Ok(Self {
+            keys,
+            issuer: settings.issuer.clone(),
+            audiences: settings.audiences.clone(),
+            algorithms,
+            leeway: settings.leeway.get(),
+            scopes_claim: settings.scopes_claim.clone(),
+            claims: settings.claims.clone(),
+            cache: Mutex::new(LruCache::new(CACHE_CAPACITY)),
+        })
+    }
+
+    /// Validates a token at time `now` (relative to the Unix epoch) and returns the client's identity.
+    ///
+    /// # Errors
+    /// Returns [`JwtError`] if the token is invalid or has expired.
+    pub fn check(&self, token: &str, now: Duration) -> Result<Arc<ClientIdentity>, JwtError> {
+        let hash = blake3::hash(token.as_bytes());
+        // Release the lock right away, so that it isn't held while a signature is verified.
+        let known = self.cache.lock().get(&hash).cloned();
+        if let Some((times, client)) = known {
+            // A cached token may have expired since it was verified.
+            times.check(now, self.leeway)?;
+            return Ok(client);
+        }
+        let (times, client) = self.verify(token)?;
+        times.check(now, self.leeway)?;
+        // Only valid tokens are cached, so an attacker cannot evict entries by sending garbage.
+        self.cache.lock().put(hash, (times, Arc::clone(&client)));
+        Ok(client)
+    }
+
+    /// Returns `true` if a token names a signing key that is not in the set, so that a newer set might validate it.
+    pub(crate) fn lacks_key_for(&self, token: &str) -> bool {
+        let Ok(header) = Header::of(token) else { return false };
+        let Some(algorithm) = self.allowed_algorithm(&header) else { return false };
+        !self.keys.iter().any(|key| key.fits(&header, algorithm))
+    }
+
+    fn allowed_algorithm(&self, header: &Header) -> Option<TokenAlgorithm> {
+        parse_algorithm(&header.alg).filter(|algorithm| self.algorithms.contains(algorithm))
+    }
+
+    /// Verifies the signature and all claims except the validity period.
+    fn verify(&self, token: &str) -> Result<ValidToken, JwtError> {
+        let (message, signature) = token.rsplit_once('.').ok_or(JwtError::Malformed)?;
+        let header = Header::of(message)?;
+        let algorithm = self.allowed_algorithm(&header).ok_or(JwtError::Algorithm)?;
+        let signature = BASE64URL_NOPAD.decode(signature.as_bytes()).map_err(|_| JwtError::Malformed)?;
+        for key in self.keys.iter().filter(|key| key.fits(&header, algorithm)).take(MAX_KEYS_TRIED) {
+            if key.key.verifies(algorithm, message.as_bytes(), &signature) {
+                let (_, payload) = message.split_once('.').ok_or(JwtError::Malformed)?;
+                return self.read(decode_json(payload).ok_or(JwtError::Claims)?);
+            }
+        }
+        Err(JwtError::Signature)
+    }
+
+    /// Validates the claims of a token whose signature has been verified.
+    fn read(&self, mut claims: Map<String, Value>) -> Result<ValidToken, JwtError> {
+        let Claims { iss, sub, aud, exp, nbf } = Claims::deserialize(&claims).map_err(|_| JwtError::Claims)?;
+        if iss != self.issuer {
+            return Err(JwtError::Issuer);
+        }
+        let audiences = match &aud {
+            Audience::One(audience) => std::slice::from_ref(audience),
+            Audience::Many(audiences) => audiences,
+        };
+        if !audiences.iter().any(|audience| self.audiences.contains(audience)) {
+            return Err(JwtError::Audience);
+        }
+        let times = ValidityPeriod { expires: seconds(exp)?, not_before: nbf.map_or(Ok(0.0), seconds)? };
+        let scopes: Vec<String> = match claims.get(&self.scopes_claim) {
+            // Scopes are space-separated (RFC 8693, section 4.2).
+            Some(Value::String(scopes)) => scopes.split_ascii_whitespace().map(ToOwned::to_owned).collect(),
+            Some(Value::Array(scopes)) => scopes.iter().filter_map(Value::as_str).map(ToOwned::to_owned).collect(),
+            _ => Vec::new(),
+        };
+        if let Some(selected) = &self.claims {
+            claims.retain(|name, _| selected.contains(name));
+        }
+        let client = ClientIdentity::new(None, Some(Token::verified(iss, sub, scopes, claims)));
+        if client.encoded().len() > MAX_IDENTITY_SIZE {
+            return Err(JwtError::TooLong);
+        }
+        Ok((times, Arc::new(client)))
+    }
+}
+
+fn seconds(number: Number) -> Result<f64, JwtError> {
+    number.as_f64().filter(|seconds| seconds.is_finite()).ok_or(JwtError::Claims)
+}
+
+impl VerificationKey {
+    /// Returns `true` if this key is a candidate for verifying a token with the given header.
+    fn fits(&self, header: &Header, algorithm: TokenAlgorithm) -> bool {
+        let is_named = header.kid.is_none() || self.id.is_none() || self.id == header.kid;
+        is_named && self.algorithms.contains(&algorithm)
+    }
+
+    /// Converts a JWK. Returns `None` if it is not a signing key for one of the `accepted` algorithms.
+    fn of(jwk: &Jwk, accepted: &[TokenAlgorithm]) -> Option<Result<Self, KeySetError>> {
+        use TokenAlgorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
+
+        if jwk.r#use.as_deref().is_some_and(|usage| usage != "sig") {
+            return None;
+        }
+        let mut algorithms = match (jwk.kty.as_str(), jwk.crv.as_deref()) {
+            ("RSA", _) => vec![RS256, RS384, RS512, PS256, PS384, PS512],
+            ("EC", Some("P-256")) => vec![ES256],
+            ("EC", Some("P-384")) => vec![ES384],
+            ("OKP", Some("Ed25519")) => vec![EdDSA],
+            // This also skips symmetric keys, since anyone who can verify with one can also forge tokens.
+            _ => return None,
+        };
+        algorithms.retain(|algorithm| accepted.contains(algorithm));
+        if let Some(declared) = &jwk.alg {
+            algorithms.retain(|algorithm| Some(*algorithm) == parse_algorithm(declared));
+        }
+        if algorithms.is_empty() {
+            return None;
+        }
+        Some(PublicKey::of(jwk).map(|key| Self { id: jwk.kid.clone(), algorithms, key }))
+    }
+}
+
+impl PublicKey {
+    fn of(jwk: &Jwk) -> Result<Self, KeySetError> {
+        let decode = |member: &'static str, value: &Option<String>| {
+            let bytes = value.as_ref().and_then(|value| BASE64URL_NOPAD.decode(value.as_bytes()).ok());
+            bytes.ok_or_else(|| KeySetError::InvalidKey { id: jwk.kid.clone(), member })
+        };
+        // Some issuers add a zero byte in front of the modulus (RFC 7518, section 6.3.1.1).
+        let trim = |number: Vec<u8>| number.into_iter().skip_while(|byte| *byte == 0).collect();
+        Ok(match jwk.kty.as_str() {
+            "RSA" => Self::Rsa { modulus: trim(decode("n", &jwk.n)?), exponent: trim(decode("e", &jwk.e)?) },
+            // The byte 4 marks an uncompressed point (SEC 1, section 2.3.3).
+            "EC" => Self::Point([vec![4], decode("x", &jwk.x)?, decode("y", &jwk.y)?].concat()),
+            _ => Self::Point(decode("x", &jwk.x)?),
+        })
+    }
+
+    /// Returns `true` if `signed` is this key's signature of `message`.
+    fn verifies(&self, algorithm: TokenAlgorithm, message: &[u8], signed: &[u8]) -> bool {
+        match self {
+            Self::Rsa { modulus, exponent } => {
+                let parameters = match algorithm {
+                    TokenAlgorithm::RS256 => &signature::RSA_PKCS1_2048_8192_SHA256,
+                    TokenAlgorithm::RS384 => &signature::RSA_PKCS1_2048_8192_SHA384,
+                    TokenAlgorithm::RS512 => &signature::RSA_PKCS1_2048_8192_SHA512,
+                    TokenAlgorithm::PS256 => &signature::RSA_PSS_2048_8192_SHA256,
+                    TokenAlgorithm::PS384 => &signature::RSA_PSS_2048_8192_SHA384,
+                    TokenAlgorithm::PS512 => &signature::RSA_PSS_2048_8192_SHA512,
+                    _ => return false,
+                };
+                RsaPublicKeyComponents { n: modulus, e: exponent }.verify(parameters, message, signed).is_ok()
+            }
+            Self::Point(point) => {
+                let parameters: &'static dyn signature::VerificationAlgorithm = match algorithm {
+                    TokenAlgorithm::ES256 => &signature::ECDSA_P256_SHA256_FIXED,
+                    TokenAlgorithm::ES384 => &signature::ECDSA_P384_SHA384_FIXED,
+                    TokenAlgorithm::EdDSA => &signature::ED25519,
+                    _ => return false,
+                };
+                UnparsedPublicKey::new(parameters, point).verify(message, signed).is_ok()
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,328 @@
+//! The [`Call`] type, and the code that dispatches a stored call.
+
+use std::{
+    marker::PhantomData,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt as _;
+use http::{HeaderMap, HeaderValue, header::AsHeaderName};
+use http_body_util::Full;
+use outpost_call::{
+    call::{channel::Channel, upload::Upload},
+    context::{
+        deadline,
+        headers::{self, CALL_ID, COMMITTED},
+        message::{self, Reply},
+        trace::{TRACEPARENT, TRACESTATE, Trace},
+    },
+};
+use outpost_module::{
+    Context,
+    delivery::attempt::{DeliveryError, describe, failure},
+};
+use outpost_proto::{
+    id::Timestamp,
+    keys::metadata::{LOST_HOST, REASON},
+    shard::{AsKey, Key},
+};
+use prost::Message;
+use tokio::time::Instant;
+use tonic::{Code, Status, body::Body, metadata::MetadataMap};
+
+use super::reply::ReplyMethod;
+
+/// Maximum size of a stored trace header, in bytes. W3C Trace Context only requires propagating 512 characters of
+/// `tracestate`.
+const MAX_TRACE_HEADER_LEN: usize = 512;
+
+/// A deferred method call that can be stored and delivered later.
+///
+/// `outpost-build` generates a constructor for every unary method. For example, a `Wallet` service gets
+/// `WalletCall::deposit(&request)`. `Req` and `Res` are the method's request and response types, and `METHOD` is a
+/// generated number that identifies the method. Use [`untyped`](Call::untyped) to mix calls to different methods, or to
+/// name the type of a call.
+///
+/// Pass a `Call` to [`Outbox::send`](crate::Outbox::send), [`JobQueue::enqueue`](crate::JobQueue::enqueue) or
+/// [`Entity::remind`](crate::Entity::remind). With any of them, [`after`](Call::after) or [`at`](Call::at) makes it run
+/// later. A reminder can also repeat, with [`every`](Call::every) or [`cron`](Call::cron).
+///
+/// The current trace context is captured when the call is constructed, and is propagated when it is delivered.
+///
+/// # Examples
+///
+/// ```
+/// # use std::time::Duration;
+/// # use outpost_docs::v1::{Name, counter_server::CounterCall};
+/// let call = CounterCall::add(&Name { name: "ada".into() }).after(Duration::from_secs(60));
+/// assert_eq!(call.method(), "/app.v1.Counter/Add");
+/// ```
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct Call<Req = (), Res = (), const METHOD: u32 = 0> {
+    /// Full gRPC path of the target method.
+    pub(crate) method: String,
+    /// Key extracted from the request, if the method is keyed.
+    pub(crate) key: Option<Key>,
+    pub(crate) request: Bytes,
+    /// The `traceparent` and optional `tracestate` header values, separated by a space. Empty if the call is not
+    /// traced.
+    pub(crate) trace: String,
+    pub(crate) options: CallOptions,
+    _types: PhantomData<fn() -> (Req, Res)>,
+}
+
+/// The settings of a single call.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CallOptions {
+    /// Path of the sender's method that receives the outcome.
+    pub reply_to: Option<&'static str>,
+    pub start: Option<Moment>,
+    /// A relative deadline is counted from the start.
+    pub deadline: Option<Moment>,
+    pub is_unordered: bool,
+    /// The module that the call is made on behalf of, if that is not the one that stores it.
+    pub sender: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Moment {
+    After(Duration),
+    At(Timestamp),
+}
+
+/// The period in which a call may be attempted.
+#[derive(Debug, Clone, Copy)]
+pub struct CallSchedule {
+    pub not_before: Option<Timestamp>,
+    pub deadline: Option<Timestamp>,
+}
+
+impl Moment {
+    fn resolve(self, now: Timestamp) -> Timestamp {
+        match self {
+            Self::After(delay) => now.saturating_add(delay),
+            Self::At(time) => time,
+        }
+    }
+}
+
+impl CallOptions {
+    /// Returns the schedule of a call that is stored at `now`.
+    pub fn schedule(&self, now: Timestamp) -> CallSchedule {
+        let not_before = self.start.map(|start| start.resolve(now));
+        let deadline = self.deadline.map(|deadline| deadline.resolve(not_before.unwrap_or(now).max(now)));
+        CallSchedule { not_before, deadline }
+    }
+}
+
+impl Call {
+    #[doc(hidden)]
+    pub fn new(method: &str, key: Option<&(impl AsKey + ?Sized)>, request: &impl Message) -> Self {
+        Self::from_parts(method.to_owned(), key.map(Key::new), request.encode_to_vec().into(), current_trace())
+    }
+
+    pub(crate) fn from_parts(method: String, key: Option<Key>, request: Bytes, trace: String) -> Self {
+        Self { method, key, request, trace, options: CallOptions::default(), _types: PhantomData }
+    }
+
+    /// Returns a copy of an event that is addressed to one of its subscribers.
+    pub(crate) fn to_subscriber(&self, method: &str) -> Self {
+        Self { method: method.to_owned(), ..self.clone() }
+    }
+}
+
+impl<Req, Res, const METHOD: u32> Call<Req, Res, METHOD> {
+    /// Delivers the outcome of the call to a method of the entity that sends it.
+    ///
+    /// `method` is generated for an entity method with the `reply_to` option, which must name the method that is
+    /// called. Otherwise, the code doesn't compile.
+    ///
+    /// The call ends when the method succeeds, when it refuses the call, or when the call runs out of attempts or
+    /// reaches its [deadline](Call::within). It never becomes a dead letter. A method refuses a call by returning
+    /// `INVALID_ARGUMENT`, `NOT_FOUND`, `ALREADY_EXISTS`, `FAILED_PRECONDITION` or `OUT_OF_RANGE`. Other codes are
+    /// retried, and so are Outpost's own errors, even if the method passes them on with `?`.
+    ///
+    /// ```ignore
+    /// let charge = PaymentCall::charge(&request).within(Duration::from_secs(600));
+    /// self.outbox.send(order, charge.reply_to(OrderCall::charged))?;
+    /// ```
+    pub fn reply_to(mut self, method: fn() -> ReplyMethod<Req, Res, METHOD>) -> Self {
+        self.options.reply_to = Some(method().path);
+        self
+    }
+
+    /// Gives up on the call if it hasn't succeeded within `time` of being stored, or of the end of its
+    /// [delay](Call::after).
+    ///
+    /// A running attempt is cancelled at the deadline. A call with a [reply method](Call::reply_to) then ends with
+    /// `DEADLINE_EXCEEDED`. Any other call is dropped with a warning in the log.
+    ///
+    /// A call with a deadline is [unordered](Call::unordered), so that it cannot get stuck behind another one.
+    pub fn within(mut self, time: Duration) -> Self {
+        self.options.deadline = Some(Moment::After(time));
+        self
+    }
+
+    /// Delays the first attempt by `time`, counted from when the call is stored.
+    ///
+    /// A delayed one-way call or job is [unordered](Call::unordered). Only a [reminder](crate::Entity::remind) can be
+    /// cancelled.
+    pub fn after(mut self, time: Duration) -> Self {
+        self.options.start = Some(Moment::After(time));
+        self
+    }
+
+    /// [Delays](Call::after) the first attempt until `time`. If that is in the past, the call is due immediately.
+    pub fn at(mut self, time: SystemTime) -> Self {
+        let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        self.options.start = Some(Moment::At(Timestamp(0).saturating_add(since_epoch)));
+        self
+    }
+
+    /// Lets the call run concurrently with the sender's other calls to the same receiver.
+    ///
+    /// It neither waits for earlier calls nor blocks later ones, even if it becomes a dead letter.
+    pub fn unordered(mut self) -> Self {
+        self.options.is_unordered = true;
+        self
+    }
+
+    /// Removes the type parameters, so that calls to different methods have the same type.
+    ///
+    /// The compiler then no longer checks that the sender has declared the call's receiver. If it hasn't, sending the
+    /// call fails with `PERMISSION_DENIED`.
+    pub fn untyped(self) -> Call {
+        self.typed()
+    }
+
+    #[doc(hidden)]
+    pub fn typed<NewReq, NewRes, const NEW_METHOD: u32>(self) -> Call<NewReq, NewRes, NEW_METHOD> {
+        let Self { method, key, request, trace, options, .. } = self;
+        Call { method, key, request, trace, options, _types: PhantomData }
+    }
+
+    /// Returns the gRPC path of the [reply method](Call::reply_to), if the call has one.
+    #[must_use]
+    pub fn reply_method(&self) -> Option<&str> {
+        self.options.reply_to
+    }
+
+    /// Returns the gRPC path of the target method, such as `/wallets.v1.Wallet/Deposit`.
+    #[must_use]
+    pub fn method(&self) -> &str {
+        &self.method
+    }
+
+    /// Decodes the request message. This is mainly useful in unit tests.
+    ///
+    /// # Errors
+    ///
+    /// Returns `INTERNAL` if the request cannot be decoded as `M`.
+    pub fn request<M: Message + Default>(&self) -> Result<M, Status> {
+        M::decode(self.request.clone()).map_err(|error| Status::internal(error.to_string()))
+    }
+}
+
+fn current_trace() -> String {
+    let Some(trace) = Trace::current() else { return String::new() };
+    let mut fields = MetadataMap::new();
+    trace.inject(&mut fields);
+    let Some(parent) = trace_header(&fields, TRACEPARENT) else { return String::new() };
+    match trace_header(&fields, TRACESTATE) {
+        Some(state) => format!("{parent} {state}"),
+        None => parent.to_owned(),
+    }
+}
+
+fn trace_header(headers: &MetadataMap, name: impl AsHeaderName) -> Option<&str> {
+    headers.as_ref().get(name)?.to_str().ok().filter(|text| text.len() <= MAX_TRACE_HEADER_LEN)
+}
+
+/// The parameters for a single attempt at a stored call.
+pub(super) struct SavedCall<'a> {
+    pub(super) method: &'a str,
+    pub(super) request: &'a [u8],
+    pub(super) trace: &'a str,
+    pub(super) call_id: &'a str,
+    pub(super) timeout: Duration,
+    pub(super) headers: HeaderMap,
+}
+
+/// The response to an attempt.
+pub(super) struct AttemptResponse {
+    pub(super) status: Status,
+    pub(super) headers: HeaderMap,
+    /// The encoded response message, or `None` if the body is not a single message.
+    pub(super) message: Option<Bytes>,
+}
+
+impl SavedCall<'_> {
+    /// Sends the call and waits for its response.
+    ///
+    /// If the call has no trace context, a new trace named `span` is started.
+    pub(super) async fn send(self, context: &Context, channel: &Channel, span: &str) -> AttemptResponse {
+        let has_trace = !self.trace.is_empty();
+        let call = self.call(channel).boxed();
+        if has_trace { call.await } else { context.trace(span, call).await }
+    }
+
+    async fn call(self, channel: &Channel) -> AttemptResponse {
+        let mut body = BytesMut::with_capacity(message::PREFIX + self.request.len());
+        message::put_prefix(self.request.len(), &mut body);
+        body.extend_from_slice(self.request);
+        let body = body.freeze();
+        let mut builder = http::Request::post(self.method)
+            .version(http::Version::HTTP_2)
+            .header(http::header::CONTENT_TYPE, "application/grpc")
+            .header(CALL_ID, self.call_id);
+        // Drop malformed trace headers instead of failing the call.
+        let values =
+            self.trace.splitn(2, ' ').map_while(|value| HeaderValue::try_from(value).ok().filter(|it| !it.is_empty()));
+        for (name, value) in [TRACEPARENT, TRACESTATE].into_iter().zip(values) {
+            builder = builder.header(name, value);
+        }
+        let mut request = match builder.body(Body::new(Full::new(body.clone()))) {
+            Ok(request) => request,
+            Err(error) => {
+                let status = Status::internal(format!("failed to build a request from the stored call: {error}"));
+                return AttemptResponse { status, headers: HeaderMap::new(), message: None };
+            }
+        };
+        request.headers_mut().extend(self.headers);
+        if let Some(at) = Instant::now().checked_add(self.timeout) {
+            deadline::write(at, request.headers_mut());
+        }
+        let Ok(response) = channel.send(request, Upload::Whole(body)).await;
+        let reply = Reply::read(response).await;
+        let status = Status::from_header_map(reply.trailers.as_ref().unwrap_or(&reply.headers));
+        let status = status.unwrap_or_else(|| Status::unknown("response is missing a gRPC status"));
+        AttemptResponse { status, message: message::message_of(&reply.body), headers: reply.headers }
+    }
+}
+
+/// Classifies the status of a call as a success, a failed attempt or a postponement.
+pub(super) fn result(status: &Status) -> Result<(), DeliveryError> {
+    // An error wrapped in `commit_anyway` has taken effect and must not be retried.
+    if status.code() == Code::Ok || status.metadata().as_ref().contains_key(COMMITTED) {
+        return Ok(());
+    }
+    // Calls to a deleted prefix are dropped, so that they neither recreate the entity nor become dead letters.
+    if status.metadata().get(REASON).is_some_and(|reason| reason == headers::ENTITY_DELETED) {
+        return Ok(());
+    }
+    let is_not_executed = headers::is_not_executed(status.metadata().as_ref());
+    let error = describe(status);
+    match status.code() {
+        Code::Unavailable | Code::ResourceExhausted | Code::Aborted if is_not_executed => {
+            Err(DeliveryError::Postponed(error))
+        }
+        // During a rollout, the call may reach a version that doesn't have the method. tonic reports this as
+        // `Unimplemented` with an empty message and without our not-executed marker. If there is a message, the method
+        // ran and returned this code itself.
+        Code::Unimplemented if is_not_executed || status.message().is_empty() => Err(DeliveryError::Postponed(error)),
+        _ if status.metadata().contains_key(LOST_HOST) => Err(DeliveryError::HostLost(error)),
+        _ => Err(failure(status)),
+    }
+}

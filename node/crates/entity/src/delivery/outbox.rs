@@ -1,0 +1,411 @@
+//! The sending side of the transactional outbox: [`Outbox`] for one-way calls and [`Topic`] for events.
+
+use std::{fmt::Write as _, marker::PhantomData, sync::Arc};
+
+use data_encoding::HEXLOWER;
+use outpost_call::call::receivers::{Receivers, Receives};
+use outpost_call::call::shard::key_field;
+use outpost_core::util::Opaque;
+use outpost_module::{Broadcast, Context, FactoryInputs, Parameter, Requirements};
+use outpost_proto::shard::{AsKey, Key};
+use outpost_store::dialect::Dialect;
+use prost::Name;
+use tonic::Status;
+use twox_hash::XxHash3_64;
+
+use crate::delivery::{
+    call::Call,
+    events::{CommitNotification, Dispatcher},
+    routes::OutboxRoutes,
+};
+use crate::value::Entity;
+
+/// Maximum size of a single request, in bytes.
+const MAX_REQUEST_BYTES: usize = 256 << 10;
+/// Maximum total size of the requests sent by one transaction, in bytes.
+///
+/// Writes are group-committed, so one large transaction delays all other writes on the node.
+const MAX_SENT_BYTES: usize = 4 << 20;
+/// Per-request overhead counted toward [`MAX_SENT_BYTES`], in bytes.
+const ENTRY_OVERHEAD: usize = 256;
+
+/// A transactional outbox for sending one-way calls.
+///
+/// Calls are committed atomically with the sending entity's changes, so they are delivered only if the transaction
+/// commits. Delivery happens in the background, without holding the entity's lock, and is retried until it succeeds or
+/// the call is dead-lettered. To receive its outcome instead, use [`Call::reply_to`].
+///
+/// To obtain an outbox, add an `Outbox` parameter to the constructor of a module with durable
+/// entities. This type is cheap to clone.
+///
+/// `R` declares the [`Receivers`], as in `Outbox<MailHandle>` or `Outbox<(StockHandle, PaymentHandle)>`. Sending a call
+/// to any other service is a compile error, unless the call is [untyped](Call::untyped).
+///
+/// # Delivery guarantees
+///
+/// - Calls and events from one sending key to one receiving key are delivered in order, even if they target different
+///   methods. [`Call::unordered`] and [`Queue`](crate::delivery::queue::Queue) describe the exceptions.
+/// - If the receiver is a durable entity, each call takes effect **exactly once**.
+/// - For any other receiver, delivery is at least once. Duplicates carry the same `idempotency-key` metadata.
+///
+/// # Examples
+///
+/// ```
+/// use outpost::{Entity, Outbox};
+/// use tonic::Status;
+/// # use outpost_docs::v1::{CounterCall, CounterHandle, Name};
+///
+/// fn visit(outbox: &Outbox<CounterHandle>, page: &mut Entity<bool>) -> Result<(), Status> {
+///     **page = true;
+///     outbox.send(page, CounterCall::add(&Name { name: "visits".into() }))
+/// }
+///
+/// let mut page = Entity::detached("home", false);
+/// visit(&Outbox::detached(), &mut page)?;
+/// assert_eq!(page.sent()[0].request::<Name>()?.name, "visits");
+/// # Ok::<_, Status>(())
+/// ```
+///
+/// The same call doesn't compile if the outbox is for other services:
+///
+/// ```compile_fail,E0277
+/// # use outpost::{Entity, Outbox};
+/// # use outpost_docs::{hello::GreeterHandle, v1::{CounterCall, Name}};
+/// fn visit(outbox: &Outbox<GreeterHandle>, page: &mut Entity<bool>) -> Result<(), tonic::Status> {
+///     outbox.send(page, CounterCall::add(&Name { name: "visits".into() }))
+/// }
+/// ```
+#[derive(Debug, Clone)]
+pub struct Outbox<R = ()>(Option<Opaque<OutboxInner>>, PhantomData<R>);
+
+/// Node resources that an instance needs in order to send calls and events.
+#[derive(Debug)]
+struct OutboxInner {
+    context: Context,
+    routes: Arc<OutboxRoutes>,
+    /// The shard's dispatcher, or `None` if the module manages its own tables.
+    dispatcher: Option<Arc<Dispatcher>>,
+    written: Broadcast<CommitNotification>,
+}
+
+impl<R> Outbox<R> {
+    /// Creates an outbox that is not connected to a node, for use in unit tests.
+    ///
+    /// Calls are never delivered, but can be inspected with [`Entity::sent`].
+    #[must_use]
+    pub fn detached() -> Self {
+        Self(None, PhantomData)
+    }
+
+    /// Adds a one-way call to `entity`'s current transaction.
+    ///
+    /// This method returns immediately. The call is delivered after the transaction commits, and is discarded if it
+    /// rolls back.
+    ///
+    /// # Errors
+    ///
+    /// - `RESOURCE_EXHAUSTED` if the request exceeds 256 KiB, the transaction would send more than 4 MiB in total, or
+    ///   the backlog for the receiver is full (`delivery.max_backlog`).
+    /// - `PERMISSION_DENIED` if the module is not allowed to call the method.
+    /// - `INVALID_ARGUMENT` if the receiver's key is empty or longer than 1,024 bytes.
+    /// - `INTERNAL` if the call's [reply method](Call::reply_to) belongs to another module.
+    pub fn send<T, Req, Res, Position, const METHOD: u32>(
+        &self,
+        entity: &mut Entity<T>,
+        call: Call<Req, Res, METHOD>,
+    ) -> Result<(), Status>
+    where
+        R: Receives<METHOD, Position>,
+    {
+        let call = call.untyped();
+        check_key(&call)?;
+        if let Some(inner) = &self.0 {
+            inner.context.channel().check(&call.method)?;
+            if let Some(reply_to) = call.options.reply_to
+                && inner.routes.module_of(reply_to) != inner.context.module().module()
+            {
+                return Err(Status::internal(format!(
+                    "invalid reply method `{reply_to}`: a reply goes to the entity that sent the call, so the method \
+                     must belong to module `{}`",
+                    inner.context.module().module()
+                )));
+            }
+        }
+        self.send_all(entity, vec![call])
+    }
+
+    fn send_all<T>(&self, entity: &mut Entity<T>, calls: Vec<Call>) -> Result<(), Status> {
+        for call in &calls {
+            check_size(call)?;
+            let Some(inner) = &self.0 else { continue };
+            let dispatcher = inner.dispatcher.as_ref().ok_or_else(|| Status::internal(NOT_DURABLE))?;
+            dispatcher.check_backlog(&call.method)?;
+        }
+        let requests = entity.sent_bytes() + calls.iter().map(|call| call.request.len()).sum::<usize>();
+        let bytes = requests + ENTRY_OVERHEAD * (entity.sent().len() + calls.len());
+        if bytes > MAX_SENT_BYTES {
+            return Err(Status::resource_exhausted(format!(
+                "events and calls in this transaction total {bytes} bytes, which exceeds the limit of {MAX_SENT_BYTES}"
+            )));
+        }
+        entity.send(calls);
+        Ok(())
+    }
+}
+
+const NOT_DURABLE: &str = "cannot use the outbox because the module's entities are not durable; use `Topic::statement` to publish events \
+     instead";
+
+/// Validates a call's key up front, since the receiver would reject every attempt.
+pub(super) fn check_key(call: &Call) -> Result<(), Status> {
+    let Some(key) = &call.key else { return Ok(()) };
+    key_field::check("key", key.as_bytes()).map_err(|_| {
+        Status::invalid_argument(format!("invalid key in call to `{}`: expected 1 to 1,024 bytes", call.method))
+    })
+}
+
+pub(super) fn check_size(Call { method, request, .. }: &Call) -> Result<(), Status> {
+    match request.len() {
+        0..=MAX_REQUEST_BYTES => Ok(()),
+        size => Err(Status::resource_exhausted(format!(
+            "message for `{method}` is {size} bytes, which exceeds the outbox limit of {MAX_REQUEST_BYTES}; store the \
+             payload elsewhere and send its ID instead"
+        ))),
+    }
+}
+
+impl<R: Receivers> Parameter for Outbox<R> {
+    fn declare(requirements: &mut Requirements) {
+        R::declare(&mut requirements.services);
+        requirements.sends = true;
+    }
+
+    fn take(inputs: &mut FactoryInputs) -> Self {
+        let inner = OutboxInner {
+            context: inputs.context.clone(),
+            routes: inputs.context.shared.get().expect("every module with an outbox has a routing table"),
+            dispatcher: Dispatcher::of(inputs),
+            written: Broadcast::of(&inputs.topics),
+        };
+        Self(Some(Opaque::new(inner)), PhantomData)
+    }
+}
+
+/// Publishes events of type `M` through the transactional outbox.
+///
+/// Events are committed atomically with the publisher's changes. Use [`publish`](Topic::publish) from a durable entity,
+/// or [`statement`](Topic::statement) if the module manages its own database tables.
+///
+/// To subscribe, add `option (outpost.v1.subscribe) = true;` to any method in the application whose request type is
+/// `M`. Every subscriber receives each event as a [one-way call](Outbox), with the same delivery guarantees.
+/// Subscribers are independent, so a slow subscriber does not delay the others.
+///
+/// To obtain a topic, add a `Topic<M>` parameter to a module's factory. This type is cheap to clone.
+///
+/// # Examples
+///
+/// ```
+/// use outpost::{Entity, Topic};
+/// # type Paid = String;
+///
+/// fn pay(paid: &Topic<Paid>, order: &mut Entity<bool>, event: Paid) -> Result<(), tonic::Status> {
+///     paid.publish(order, &event)?;
+///     **order = true;
+///     Ok(())
+/// }
+///
+/// let mut order = Entity::detached("17", false);
+/// pay(&Topic::detached(), &mut order, Paid::default())?;
+/// assert_eq!(order.sent().len(), 1);
+/// # Ok::<_, tonic::Status>(())
+/// ```
+#[derive(Debug)]
+pub struct Topic<M> {
+    outbox: Outbox,
+    /// Method paths of the topic's subscribers.
+    subscribers: Arc<[String]>,
+    _events: PhantomData<fn(M)>,
+}
+
+impl<M: Name> Topic<M> {
+    /// Creates a topic that is not connected to a node, for use in unit tests.
+    ///
+    /// Each published event appears in [`Entity::sent`] as a call whose method is the event's fully qualified message
+    /// name.
+    #[must_use]
+    pub fn detached() -> Self {
+        Self { outbox: Outbox::detached(), subscribers: [M::full_name()].into(), _events: PhantomData }
+    }
+
+    /// Publishes an event as part of a durable entity's current transaction.
+    ///
+    /// This method returns immediately. The event is delivered after the transaction commits, and is discarded if it
+    /// rolls back.
+    ///
+    /// # Errors
+    ///
+    /// Returns `RESOURCE_EXHAUSTED` if one of the size or backlog limits described in [`Outbox::send`] is exceeded.
+    pub fn publish<T>(&self, entity: &mut Entity<T>, event: &M) -> Result<(), Status> {
+        let call = Call::new("", None::<&str>, event);
+        let calls = self.subscribers.iter().map(|method| call.to_subscriber(method));
+        self.outbox.send_all(entity, calls.collect())
+    }
+
+    /// Builds a SQL statement that publishes an event as part of the module's own database transaction.
+    ///
+    /// The module's tables must be in the PostgreSQL database specified by `store.url`. Events with the same `key` are
+    /// delivered in commit order.
+    ///
+    /// Keep the returned [`Publication`] alive until the transaction has committed. Dropping it notifies the dispatcher
+    /// of the new event. If it is dropped too early, the event is still delivered, but can be delayed by up to five
+    /// seconds.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use outpost::{BoxError, Topic};
+    /// # type Paid = String;
+    /// # struct Transaction;
+    /// # impl Transaction {
+    /// #     async fn batch_execute(&self, _: &str) -> Result<(), BoxError> { Ok(()) }
+    /// #     async fn commit(self) -> Result<(), BoxError> { Ok(()) }
+    /// # }
+    /// # async fn pay(paid: Topic<Paid>, transaction: Transaction, event: Paid) -> Result<(), BoxError> {
+    /// let publication = paid.statement("order-17", &event)?;
+    /// transaction.batch_execute(publication.sql()).await?;
+    /// transaction.commit().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// - `INVALID_ARGUMENT` if the key is empty or longer than 1,024 bytes.
+    /// - `RESOURCE_EXHAUSTED` if the event exceeds 256 KiB.
+    /// - `FAILED_PRECONDITION` if the node's store is not PostgreSQL, or if the module has durable entities.
+    /// - `UNAVAILABLE` if no node in the cluster has connected to the store yet.
+    pub fn statement(&self, key: &(impl AsKey + ?Sized), event: &M) -> Result<Publication, Status> {
+        let key = Key::new(key);
+        key_field::check("key", key.as_bytes())?;
+        let call = Call::new(&M::full_name(), None::<&str>, event);
+        check_size(&call)?;
+        let Some(inner) = &self.outbox.0 else {
+            return Ok(Publication { sql: NOOP_SQL.to_owned(), notification: None });
+        };
+        if inner.dispatcher.is_some() {
+            return Err(Status::failed_precondition(
+                "cannot use `Topic::statement` in a module with durable entities; use `Topic::publish` instead",
+            ));
+        }
+        if inner.routes.dialect != Some(Dialect::Postgres) {
+            return Err(Status::failed_precondition(
+                "`Topic::statement` requires a PostgreSQL store; set `store.url` to the database that contains the \
+                 module's tables",
+            ));
+        }
+        let store = inner.context.recorded_store();
+        let store = store.ok_or_else(|| Status::unavailable("no node has connected to the store yet"))?;
+        let lanes = self.subscribers.iter().map(|method| inner.routes.lane(&call.to_subscriber(method))).collect();
+        let written = CommitNotification { hash: key.key_hash().into(), lanes, methods: self.subscribers.to_vec() };
+        let sql = insert(inner, &store, &key, &call, &self.subscribers);
+        Ok(Publication { sql, notification: Some((inner.clone(), written)) })
+    }
+}
+
+/// No-op statement returned when an event has no subscribers.
+const NOOP_SQL: &str = "SELECT 1";
+
+/// Builds the `INSERT` statement for an event, with one row per subscriber.
+///
+/// Interpolating the values is safe because each is a number, a hex string or a name that requires no escaping.
+fn insert(inner: &OutboxInner, store: &str, key: &Key, call: &Call, methods: &[String]) -> String {
+    let mut rows = String::new();
+    for method in methods {
+        let comma = if rows.is_empty() { "" } else { ", " };
+        let call = call.to_subscriber(method);
+        let receiver = inner.routes.lane(&call);
+        let stream = HEXLOWER.encode(&inner.routes.stream(key, &call, None));
+        let _ = write!(rows, "{comma}('{receiver}', '{stream}', '{method}', {})", rand::random::<i64>());
+    }
+    if rows.is_empty() {
+        return NOOP_SQL.to_owned();
+    }
+    let dispatcher = &inner.routes.dispatcher;
+    let lock = XxHash3_64::oneshot(&[dispatcher.as_str().as_bytes(), b" ", key.as_bytes()].concat()).cast_signed();
+    let hash = key.key_hash();
+    let key = HEXLOWER.encode(key.as_bytes());
+    let store = HEXLOWER.encode(store.as_bytes());
+    let request = HEXLOWER.encode(&call.request);
+    let trace = HEXLOWER.encode(call.trace.as_bytes());
+    let at_ms = inner.context.clock.now().0;
+    // The advisory lock is held until commit, so the sequence numbers for a key are assigned in commit order. If this
+    // runs against a database other than the cluster's store, the module subquery yields NULL and the insert fails.
+    format!(
+        "WITH turn AS MATERIALIZED (SELECT pg_advisory_xact_lock({lock})) INSERT INTO outpost_outbox SELECT (SELECT \
+         '{dispatcher}' FROM outpost_store WHERE id = encode(decode('{store}', 'hex'), 'escape')), {hash}, receiver, \
+         decode(stream, 'hex'), nextval('outpost_outbox_numbers'), nonce, {at_ms}, decode('{request}', 'hex'), \
+         convert_from(decode('{trace}', 'hex'), 'UTF8'), '', 0, method, decode('{key}', 'hex') FROM turn, (VALUES \
+         {rows}) AS subscriber(receiver, stream, method, nonce)"
+    )
+}
+
+/// An event that is ready to be published in a module's own database transaction.
+///
+/// This type is created by [`Topic::statement`]. Execute its [`sql`](Publication::sql) inside the transaction and drop
+/// it after committing.
+///
+/// # Examples
+///
+/// ```
+/// # use outpost_docs::v1::Count;
+/// # fn execute_in_transaction(_: &str) {}
+/// # fn publish(counted: outpost::Topic<Count>) -> Result<(), tonic::Status> {
+/// let publication = counted.statement("ada", &Count { value: 1 })?;
+/// execute_in_transaction(publication.sql());
+/// # Ok(()) }
+/// ```
+#[derive(Debug)]
+#[must_use]
+pub struct Publication {
+    sql: String,
+    notification: Option<(Opaque<OutboxInner>, CommitNotification)>,
+}
+
+impl Publication {
+    /// Returns the SQL that publishes the event.
+    ///
+    /// This is a single statement with no bind parameters, so it works with any PostgreSQL driver. The text is
+    /// different for every event, so it should not be cached as a prepared statement. With sqlx, execute it using
+    /// `raw_sql`.
+    #[must_use]
+    pub fn sql(&self) -> &str {
+        &self.sql
+    }
+}
+
+impl Drop for Publication {
+    fn drop(&mut self) {
+        if let Some((inner, written)) = self.notification.take() {
+            // The notification is far below the message size limit, so the error can be ignored.
+            let _ = inner.written.send(inner.routes.dispatcher.as_str(), written);
+        }
+    }
+}
+
+impl<M: Name> Parameter for Topic<M> {
+    fn declare(requirements: &mut Requirements) {
+        requirements.events.push(M::full_name());
+    }
+
+    fn take(inputs: &mut FactoryInputs) -> Self {
+        let outbox = Outbox::take(inputs);
+        let subscribers = outbox.0.iter().filter_map(|inner| inner.routes.subscribers.get(&M::full_name()));
+        let subscribers = subscribers.flatten().cloned().collect();
+        Self { outbox, subscribers, _events: PhantomData }
+    }
+}
+
+impl<M> Clone for Topic<M> {
+    fn clone(&self) -> Self {
+        Self { outbox: self.outbox.clone(), subscribers: Arc::clone(&self.subscribers), _events: PhantomData }
+    }
+}

@@ -1,0 +1,157 @@
+//! The [`Queue`] builder, which controls how stored calls to a method are delivered.
+
+use std::{fmt, marker::PhantomData, panic::catch_unwind, sync::Arc, time::Duration};
+
+use outpost_module::{Rate, queue_options::QueueOptions};
+use outpost_proto::shard::{AsKey, Key};
+use prost::Message;
+
+use super::call::Call;
+
+/// The timeout, retry policy and limits for the stored calls to one method, whose request type is `R`.
+///
+/// Register a queue with `Module::queue` on the module that implements the method. It applies to events, one-way
+/// calls and [enqueued](crate::JobQueue) calls from all senders. It doesn't apply to reminders or to direct calls
+/// through a handle.
+///
+/// # Limits
+///
+/// Concurrency and rate limits hold for the whole cluster, and count attempts, including retries. They are enforced by
+/// the built-in `outpost-queues` module. Limited calls wait while that module is unavailable. When it moves, attempts
+/// that count toward a concurrency limit are cancelled and run again, which doesn't use up an attempt.
+///
+/// With a limit or a [key](Queue::key), the method's calls wait separately from those to the module's other methods, so
+/// they are no longer ordered relative to them.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use outpost::{Module, Queue, Rate};
+/// # use outpost_docs::v1::counter_server::CounterCall;
+///
+/// fn limited(counter: Module) -> Module {
+///     let queue = Queue::new(CounterCall::add)
+///         .timeout(Duration::from_secs(10))
+///         .max_attempts(8)
+///         .rate(Rate::per_second(100))
+///         .key(|request| request.name.clone())
+///         .concurrency_per_key(4);
+///     counter.queue(queue)
+/// }
+/// ```
+#[must_use]
+pub struct Queue<R> {
+    options: QueueOptions,
+    _request: PhantomData<fn(R)>,
+}
+
+impl<R: Message + Default + 'static> Queue<R> {
+    /// Creates a queue with the default settings. `method` is a generated constructor, such as `MailCall::send`.
+    pub fn new<Res, const METHOD: u32>(method: fn(&R) -> Call<R, Res, METHOD>) -> Self {
+        let options = QueueOptions { method: method(&R::default()).method, ..QueueOptions::default() };
+        Self { options, _request: PhantomData }
+    }
+
+    /// Sets how long an attempt can run before it is cancelled and counts as failed.
+    ///
+    /// Defaults to `delivery.timeout`, which is 60 seconds.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.options.timeout = Some(timeout);
+        self
+    }
+
+    /// Sets the number of failed attempts after which a call becomes a dead letter, or receives its
+    /// [reply](Call::reply_to).
+    ///
+    /// Defaults to `delivery.max_attempts`, which is 20.
+    pub fn max_attempts(mut self, attempts: u32) -> Self {
+        self.options.max_attempts = Some(attempts);
+        self
+    }
+
+    /// Sets the delay after the first failed attempt, which doubles with each further failure until it reaches `max`.
+    ///
+    /// Defaults to 100 ms and about seven minutes.
+    pub fn backoff(mut self, first: Duration, max: Duration) -> Self {
+        self.options.backoff = Some((first, max));
+        self
+    }
+
+    /// Limits the number of attempts that run at the same time in the cluster.
+    pub fn concurrency(mut self, attempts: u32) -> Self {
+        self.options.limits.concurrency = Some(attempts);
+        self
+    }
+
+    /// Limits how often attempts start in the cluster.
+    pub fn rate(mut self, rate: Rate) -> Self {
+        self.options.limits.rate = Some(rate);
+        self
+    }
+
+    /// Groups the calls by a key, such as a tenant or a destination host.
+    ///
+    /// Keys take turns, so a key that is slow, throttled or has a large backlog doesn't hold up the others. Calls with
+    /// different keys are not ordered. The function must be pure. Requests for which it panics share one key.
+    pub fn key<K: AsKey + 'static>(mut self, key: fn(&R) -> K) -> Self {
+        self.options.key = Some(Arc::new(move |request: &[u8]| {
+            catch_unwind(|| Some(Key::new(&key(&R::decode(request).ok()?)))).ok().flatten()
+        }));
+        self
+    }
+
+    /// Limits the number of attempts with the same [key](Queue::key) that run at the same time in the cluster.
+    pub fn concurrency_per_key(mut self, attempts: u32) -> Self {
+        self.options.key_limits.concurrency = Some(attempts);
+        self
+    }
+
+    /// Limits how often attempts with the same [key](Queue::key) start in the cluster.
+    pub fn rate_per_key(mut self, rate: Rate) -> Self {
+        self.options.key_limits.rate = Some(rate);
+        self
+    }
+
+    /// Counts this method's attempts toward the limits of another one, for example because both use the same provider.
+    ///
+    /// `method` must belong to the same module, and its queue must be added first. If that queue has per-key limits, this
+    /// one needs a [key](Queue::key) as well. Timeouts and retry policies are not shared.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use outpost::{Module, Queue, Rate};
+    /// # use outpost_docs::replies::payment_server::PaymentCall;
+    /// fn limited(payment: Module) -> Module {
+    ///     payment
+    ///         .queue(Queue::new(PaymentCall::charge).rate(Rate::per_second(5)))
+    ///         .queue(Queue::new(PaymentCall::refund).share_limits_with(PaymentCall::charge))
+    /// }
+    /// ```
+    pub fn share_limits_with<Req, Res, const METHOD: u32>(mut self, method: fn(&Req) -> Call<Req, Res, METHOD>) -> Self
+    where
+        Req: Message + Default + 'static,
+    {
+        self.options.shared_with = Some(Queue::new(method).options.method);
+        self
+    }
+
+    /// Delivers every call to the method as if it were [unordered](Call::unordered). This also applies to events.
+    pub fn unordered(mut self) -> Self {
+        self.options.is_unordered = true;
+        self
+    }
+}
+
+impl<R> fmt::Debug for Queue<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Queue").field(&self.options.method).finish()
+    }
+}
+
+/// Returns the settings that were declared for a queue.
+pub fn options<R>(queue: Queue<R>) -> QueueOptions {
+    queue.options
+}

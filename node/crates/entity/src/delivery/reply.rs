@@ -1,0 +1,155 @@
+//! The [`Reply`] type, which reports the outcome of a call to the entity that sent it.
+
+use std::{fmt, marker::PhantomData};
+
+use bytes::Bytes;
+use outpost_proto::v1::{self as wire, reply};
+use prost::Message;
+use tonic::{Code, Status};
+
+/// Maximum size of a response that is stored for a reply, in bytes.
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
+/// Maximum size of the message and of the details of an error that is stored for a reply, in bytes.
+const MAX_ERROR_BYTES: usize = 16 << 10;
+
+/// The result of a call that was sent with [`Call::reply_to`](crate::delivery::call::Call::reply_to).
+///
+/// A reply is passed to an entity method that has the `reply_to` option. Each call gets exactly one reply, which changes
+/// the entity exactly once (INV-25). If the reply method returns an error, it is rolled back and retried like any other
+/// one-way call.
+///
+/// Deleting the entity doesn't cancel its calls. If that can happen, check [`Entity::exists`](crate::Entity::exists)
+/// first, because a change would create the entity again.
+///
+/// # Examples
+///
+/// ```
+/// use outpost::{Entity, Outcome, Reply};
+/// use tonic::Status;
+/// # type ChargeRequest = u64;
+/// # type Charge = String;
+///
+/// fn charged(order: &mut Entity<String>, reply: Reply<ChargeRequest, Charge>) {
+///     **order = match reply.outcome {
+///         Outcome::Done(charge) => format!("paid with {charge}"),
+///         Outcome::Failed(status) => format!("cancelled: {}", status.message()),
+///         Outcome::Unknown(_) => format!("refunding {} cents", reply.request),
+///     };
+/// }
+///
+/// let mut order = Entity::detached("17", String::new());
+/// charged(&mut order, Reply::new(500, Outcome::Failed(Status::failed_precondition("card declined"))));
+/// assert_eq!(**order, "cancelled: card declined");
+/// ```
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Reply<Req, Res> {
+    /// Path of the method that was called, such as `/shop.v1.Payment/Charge`.
+    pub method: String,
+    /// The request that was sent, which tells concurrent calls apart.
+    pub request: Req,
+    /// How the call ended.
+    pub outcome: Outcome<Res>,
+}
+
+/// How a call with a [`Reply`] ended. The call is never attempted again.
+#[derive(Debug, Clone)]
+#[expect(clippy::exhaustive_enums, reason = "a saga has to handle every outcome")]
+pub enum Outcome<Res> {
+    /// The method returned this response. If it belongs to a durable entity, its change has been committed.
+    Done(Res),
+    /// The method refused the call, or the call ran out of time or attempts without taking effect.
+    ///
+    /// If the receiver is a durable entity, its change has not been committed and never will be, even if an attempt is
+    /// still running (INV-26). The only exception is an error wrapped in [`commit_anyway`](outpost_call::context::error_marks::commit_anyway).
+    Failed(Status),
+    /// The call did not succeed as far as the sender knows, but an attempt may have taken effect, or may still be
+    /// running. Compensate for it, or look up what happened.
+    ///
+    /// A call to a durable entity never has this outcome.
+    Unknown(Status),
+}
+
+impl<Req, Res> Reply<Req, Res> {
+    /// Creates a reply with an empty method path, for use in unit tests.
+    pub fn new(request: Req, outcome: Outcome<Res>) -> Self {
+        Self { method: String::new(), request, outcome }
+    }
+}
+
+impl<Req: Message + Default, Res: Message + Default> Reply<Req, Res> {
+    /// Decodes the request of a reply method. This is called by generated code.
+    #[doc(hidden)]
+    pub fn decode(wire::Reply { method, request, outcome, .. }: wire::Reply) -> Result<Self, Status> {
+        let outcome = match outcome {
+            Some(reply::Outcome::Done(response)) => Outcome::Done(decode(&method, response)?),
+            Some(reply::Outcome::Failed(error)) => Outcome::Failed(to_status(error)),
+            Some(reply::Outcome::Unknown(error)) => Outcome::Unknown(to_status(error)),
+            None => return Err(Status::internal(format!("reply from `{method}` has no outcome"))),
+        };
+        Ok(Self { request: decode(&method, request)?, method, outcome })
+    }
+}
+
+fn decode<M: Message + Default>(method: &str, bytes: Bytes) -> Result<M, Status> {
+    M::decode(bytes).map_err(|error| Status::internal(format!("failed to decode reply from `{method}`: {error}")))
+}
+
+fn to_status(error: reply::Error) -> Status {
+    Status::with_details(Code::from(error.code), error.message, error.details)
+}
+
+fn to_error(status: &Status) -> reply::Error {
+    let message = status.message();
+    let details = if status.details().len() <= MAX_ERROR_BYTES { status.details() } else { &[] };
+    reply::Error {
+        code: status.code().into(),
+        message: message[..message.floor_char_boundary(MAX_ERROR_BYTES)].to_owned(),
+        details: Bytes::copy_from_slice(details),
+    }
+}
+
+impl Outcome<Bytes> {
+    /// Returns the part of a reply that is stored when a call to `method` ends.
+    pub(crate) fn to_wire(&self, method: &str) -> wire::Reply {
+        let outcome = match self {
+            Self::Done(response) => reply::Outcome::Done(response.clone()),
+            Self::Failed(status) => reply::Outcome::Failed(to_error(status)),
+            Self::Unknown(status) => reply::Outcome::Unknown(to_error(status)),
+        };
+        wire::Reply { method: method.to_owned(), outcome: Some(outcome), ..wire::Reply::default() }
+    }
+}
+
+/// Returns an error if a response of `size` bytes is too large to be stored for a reply.
+pub(crate) fn check_response_size(size: usize) -> Result<(), Status> {
+    if size <= MAX_RESPONSE_BYTES {
+        return Ok(());
+    }
+    Err(Status::out_of_range(format!(
+        "response is {size} bytes, which exceeds the limit of {MAX_RESPONSE_BYTES} for a reply"
+    )))
+}
+
+/// An entity method that receives the [`Reply`] to a [`Call`](crate::delivery::call::Call) with the same type parameters.
+///
+/// `outpost-build` generates a function that returns this type for every method with the `reply_to` option. Pass that
+/// function to [`Call::reply_to`](crate::delivery::call::Call::reply_to).
+pub struct ReplyMethod<Req, Res, const METHOD: u32> {
+    pub(super) path: &'static str,
+    _types: PhantomData<fn(Req, Res)>,
+}
+
+impl<Req, Res, const METHOD: u32> ReplyMethod<Req, Res, METHOD> {
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn new(path: &'static str) -> Self {
+        Self { path, _types: PhantomData }
+    }
+}
+
+impl<Req, Res, const METHOD: u32> fmt::Debug for ReplyMethod<Req, Res, METHOD> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ReplyMethod").field(&self.path).finish()
+    }
+}

@@ -1,0 +1,247 @@
+//! The module-facing API for broadcasts (in-memory pub/sub).
+
+use std::{
+    future::poll_fn,
+    marker::PhantomData,
+    pin::Pin,
+    sync::Arc,
+    task::{Context as TaskContext, Poll},
+};
+
+use futures_util::{FutureExt as _, Stream, stream};
+use outpost_call::{
+    broadcast::{
+        hub::{BroadcastHub, TopicSubscriber},
+        inbox::{Gap, Retention},
+        topic::BroadcastTopic,
+        watcher::{StateWatcher, typed},
+    },
+    context::chain::{self, CommitOutcome},
+};
+use outpost_proto::{
+    cluster::v1::TopicSender,
+    shard::{AsKey, Key},
+};
+use prost::Name;
+use tonic::{Response, Status};
+use twox_hash::XxHash3_64;
+
+use crate::Context;
+
+/// Maximum encoded size of a broadcast message, in bytes.
+const MAX_MESSAGE_SIZE: usize = 1 << 20;
+/// Maximum key length, in bytes. Longer keys are replaced by their hash, because keys may be supplied by clients.
+const MAX_KEY_LEN: usize = 256;
+
+/// A pub/sub topic that delivers messages to all current subscribers, on any node.
+///
+/// Obtain one by taking it as a factory parameter. The message type `M` identifies the topic, so all modules that take
+/// a `Broadcast<Price>` share the same topic. `Broadcast` is cheap to clone.
+///
+/// Messages are not persisted. Subscribers receive each sender's messages in order, and receive a [`Gap`] whenever they
+/// may have missed some.
+///
+/// ```
+/// use outpost::{Broadcast, Gap};
+/// # type Price = String;
+/// # async fn show(prices: Broadcast<Price>, price: Price) -> Result<(), tonic::Status> {
+/// let mut mug = prices.subscribe("mug").await;
+/// prices.send("mug", price)?;
+/// match mug.recv().await {
+///     Ok(price) => println!("{price:?}"),
+///     Err(Gap { .. }) => println!("missed updates; reload the price"),
+/// }
+/// # Ok(()) }
+/// ```
+#[derive(Debug)]
+pub struct Broadcast<M> {
+    hub: Arc<BroadcastHub>,
+    topic: Arc<BroadcastTopic>,
+    /// Context of the sending instance, if its module is exclusive.
+    owner: Option<Context>,
+    _messages: PhantomData<fn(M) -> M>,
+}
+
+/// A subscription to one key of a [`Broadcast`].
+///
+/// This type implements [`Stream`], and the stream never ends. Drop the subscription to unsubscribe.
+///
+/// ```
+/// # use outpost_docs::v1::Count;
+/// async fn follow(mut counts: outpost::Subscription<Count>) {
+///     loop {
+///         match counts.recv().await {
+///             Ok(count) => println!("{}", count.value),
+///             Err(_gap) => println!("missed some counts"),
+///         }
+///     }
+/// }
+/// ```
+#[derive(Debug)]
+pub struct Subscription<M> {
+    subscriber: TopicSubscriber,
+    _messages: PhantomData<fn() -> M>,
+}
+
+fn bounded_key(key: &(impl AsKey + ?Sized)) -> Key {
+    key.with_bytes(
+        |key| if key.len() > MAX_KEY_LEN { Key::new(&blake3::hash(key).as_bytes()[..]) } else { Key::new(key) },
+    )
+}
+
+impl<M: Name + Default + 'static> Broadcast<M> {
+    #[doc(hidden)]
+    pub fn of(hub: &Arc<BroadcastHub>) -> Self {
+        Self { hub: Arc::clone(hub), topic: hub.open::<M>(), owner: None, _messages: PhantomData }
+    }
+
+    pub(crate) fn owned_by(self, owner: Option<Context>) -> Self {
+        Self { owner, ..self }
+    }
+
+    /// Creates a topic that is not attached to a node, for use in unit tests.
+    ///
+    /// Messages are only shared between clones of the returned value.
+    #[must_use]
+    pub fn detached() -> Self {
+        Self::of(&Arc::default())
+    }
+
+    /// Sends a message to all subscribers of `key`, without waiting for them to receive it.
+    ///
+    /// When called from a method that can modify an entity, the message is held back until the change commits. If the
+    /// method fails, the message is discarded. If the commit fails, subscribers receive a [`Gap`] instead.
+    ///
+    /// # Errors
+    /// Returns `RESOURCE_EXHAUSTED` if the encoded message is larger than 1 MiB.
+    pub fn send(&self, key: &(impl AsKey + ?Sized), message: M) -> Result<(), Status> {
+        let size = message.encoded_len();
+        if size > MAX_MESSAGE_SIZE {
+            let problem = format!(
+                "`{}` broadcast message is {size} bytes, which exceeds the limit of {MAX_MESSAGE_SIZE}",
+                self.topic.name
+            );
+            return Err(Status::resource_exhausted(problem));
+        }
+        let key = bounded_key(key);
+        let sender = self.owner.as_ref().map(sender);
+        if chain::is_in_entity() {
+            let hub = Arc::clone(&self.hub);
+            let topic = Arc::clone(&self.topic);
+            chain::after_commit(Box::new(move |commit| match commit {
+                CommitOutcome::Succeeded => {
+                    topic.send(&key, message, sender);
+                    hub.enforce_limit();
+                }
+                CommitOutcome::Unknown => topic.send_gap(&key),
+            }));
+        } else {
+            self.topic.send(&key, message, sender);
+            self.hub.enforce_limit();
+        }
+        Ok(())
+    }
+
+    /// Subscribes to `key`.
+    ///
+    /// Once this method returns, every message sent from any node is either delivered or reported as a [`Gap`].
+    /// Establishing the subscription requires a round trip to the other nodes, which takes at most two seconds. The
+    /// first subscription on a node also connects to them, which can take up to two more.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn subscribe(&self, key: &(impl AsKey + ?Sized)) -> Subscription<M> {
+        // Connect before subscribing, because existing subscribers see every new stream as a gap.
+        self.hub.connect().boxed().await;
+        // Subscribe before syncing, so that the other nodes know about the subscription by the time we return.
+        let subscriber = self.hub.subscribe(&self.topic, bounded_key(key), Retention::All);
+        self.hub.sync().boxed().await;
+        Subscription { subscriber, _messages: PhantomData }
+    }
+
+    /// Returns a stream that yields the current state of `key`, followed by the latest state after each change.
+    ///
+    /// A slow consumer skips intermediate states. States are never yielded out of order, but the same state may be
+    /// yielded more than once.
+    ///
+    /// Every message sent for the key must contain its complete state, and `read` must fetch that same state. If `read`
+    /// fails with `UNAVAILABLE`, `DEADLINE_EXCEEDED`, `RESOURCE_EXHAUSTED` or `ABORTED`, it is retried, which lets the
+    /// stream survive moves and crashes. Any other error is yielded and ends the stream.
+    ///
+    /// # Authorization
+    ///
+    /// The stream always calls its own `read` before yielding the first state, so `read` can check that the user has
+    /// access to the key. After a gap, however, all watchers of a key on the same node share a single read. `read` must
+    /// therefore not tailor the state to a particular user, and cannot be relied on to detect revoked access. To handle
+    /// revocation, check access on every state.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use futures_util::StreamExt as _;
+    /// # use tonic::{Response, Status};
+    /// # type Order = String;
+    /// # #[derive(Clone)] struct OrdersHandle;
+    /// # impl OrdersHandle { async fn get(&self, id: &str) -> Result<Response<Order>, Status> { unimplemented!() } }
+    /// # async fn show(changes: outpost::Broadcast<Order>, orders: OrdersHandle) -> Result<(), Status> {
+    /// let mut states = changes.watch("17", || orders.get("17"));
+    /// while let Some(order) = states.next().await {
+    ///     println!("{:?}", order?);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn watch<K, R, F>(
+        &self,
+        key: &K,
+        read: R,
+    ) -> impl Stream<Item = Result<Arc<M>, Status>> + Unpin + use<M, K, R, F>
+    where
+        K: AsKey + ?Sized,
+        R: FnMut() -> F,
+        F: Future<Output = Result<Response<M>, Status>>,
+    {
+        let watcher = StateWatcher::new(self.hub.subscribe(&self.topic, bounded_key(key), Retention::Latest), read);
+        Box::pin(stream::try_unfold(watcher, |mut watcher| async move { Ok(Some((watcher.next().await?, watcher))) }))
+    }
+}
+
+fn sender(owner: &Context) -> TopicSender {
+    TopicSender {
+        module: XxHash3_64::oneshot(owner.module().module().as_bytes()),
+        first: owner.range().first().into(),
+        last: owner.range().last().into(),
+        epoch: owner.epoch(),
+    }
+}
+
+impl<M: Send + Sync + 'static> Subscription<M> {
+    /// Receives the next message.
+    ///
+    /// # Errors
+    /// Returns [`Gap`] if messages may have been missed. The subscription remains usable afterwards.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn recv(&mut self) -> Result<Arc<M>, Gap> {
+        poll_fn(|cx| self.poll_recv(cx)).await
+    }
+
+    fn poll_recv(&self, cx: &TaskContext<'_>) -> Poll<Result<Arc<M>, Gap>> {
+        self.subscriber.inbox.poll(cx).map(|message| typed(message?))
+    }
+}
+
+impl<M: Send + Sync + 'static> Stream for Subscription<M> {
+    type Item = Result<Arc<M>, Gap>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Option<Self::Item>> {
+        self.poll_recv(cx).map(Some)
+    }
+}
+
+impl<M> Clone for Broadcast<M> {
+    fn clone(&self) -> Self {
+        let Self { hub, topic, owner, .. } = self;
+        Self { hub: Arc::clone(hub), topic: Arc::clone(topic), owner: owner.clone(), _messages: PhantomData }
+    }
+}

@@ -1,0 +1,11 @@
+//! Serialization of module state for moves and the store.
+//!
+//! State must remain readable by both newer and older versions of the program.
+
+pub mod error;
+pub mod format;
+pub mod json;
+pub mod schema;
+pub mod snapshot;
+pub mod time_text;
+pub mod unknown_fields;

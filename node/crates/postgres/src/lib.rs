@@ -1,0 +1,315 @@
+//! The PostgreSQL storage engine.
+//!
+//! ```text
+//! commits ────────────▶ 1 connection, pipelined ─┐
+//! loads ──────────────▶ 1 connection, pipelined ─┤
+//! fences, migrations ─▶ 1 connection ────────────┼─▶ primary ◀─ scout, 1 short-lived connection
+//! cluster record ─────▶ 1 connection ────────────┤
+//! range reads ────────▶ pool of 4, pipelined ────┤
+//! all other queries ──▶ pool of 4 ───────────────┘
+//! ```
+//!
+//! Every request is a single round trip that uses neither named prepared statements nor session state. As a result, the
+//! engine works behind PgBouncer in transaction mode, and a frozen node cannot hold on to any locks.
+//!
+//! This is an internal crate of `outpost-rs`, and has no stable API.
+//! It may use `outpost-store` and `outpost-core`.
+
+#![allow(
+    missing_docs,
+    missing_debug_implementations,
+    clippy::missing_errors_doc,
+    clippy::new_without_default,
+    reason = "`pub` means shared with the node's other crates"
+)]
+
+mod commit;
+mod connections;
+mod primary;
+mod range_read;
+pub mod server;
+mod session;
+mod throttle;
+
+use std::{sync::Arc, time::Duration};
+
+use outpost_proto::shard::AsKey as _;
+use outpost_store::{
+    batch::{BatchPosition, CommitMarker, CommitResult, Row, StoredResponse, WriteBatch},
+    condition::StoreIdentity,
+    dialect::Dialect,
+    engine::{
+        ALLOCATE_BLOCK, Columns, EntityLookup, LookupResult, Statement, StatementKind, StoreEngine, StoreError,
+        StoreValue,
+    },
+    pacing::Pace,
+    range_read::{RangePage, RangeRead},
+};
+use tokio_postgres::{
+    Client, Error, SimpleQueryMessage,
+    error::SqlState,
+    types::{ToSql, Type},
+};
+
+use connections::{ConnectionPool, PipelinedConnection};
+use primary::Primary;
+pub use server::{PgServer, UrlError};
+
+/// Number of connections for scans and operator commands.
+const POOL_SIZE: usize = 4;
+
+type PgParameter<'a> = (&'a (dyn ToSql + Sync), Type);
+
+/// The PostgreSQL engine. Commits, loads and activations each have their own connection, so that they never wait for
+/// a scan.
+#[derive(Debug)]
+pub struct PostgresEngine {
+    primary: Arc<Primary>,
+    commits: PipelinedConnection,
+    loads: PipelinedConnection,
+    activations: PipelinedConnection,
+    cluster_record: ConnectionPool,
+    reads: ConnectionPool,
+    pool: ConnectionPool,
+}
+
+impl PostgresEngine {
+    pub fn new(server: PgServer, timeout: Duration) -> Self {
+        let primary = Arc::new(Primary::new(server, timeout));
+        Self {
+            commits: PipelinedConnection::new(&primary),
+            loads: PipelinedConnection::new(&primary),
+            activations: PipelinedConnection::new(&primary),
+            cluster_record: ConnectionPool::new(&primary, 1),
+            reads: ConnectionPool::new(&primary, Pace::RANGE_READS.depth),
+            pool: ConnectionPool::new(&primary, POOL_SIZE),
+            primary,
+        }
+    }
+
+    /// Runs `statement` on the connection that is reserved for its kind.
+    async fn run<T>(
+        &self,
+        kind: StatementKind,
+        statement: impl AsyncFnOnce(&Client) -> Result<T, Error>,
+    ) -> Result<T, StoreError> {
+        match kind {
+            StatementKind::Background => self.pool.run(statement).await,
+            StatementKind::Activation => self.activations.run(statement).await,
+            StatementKind::ClusterRecord => self.primary.watch(self.cluster_record.run(statement)).await,
+        }
+    }
+
+    /// Runs `statement` in a transaction that first checks the node's last commit.
+    ///
+    /// The three messages are sent without waiting for a response, so this takes a single round trip.
+    async fn transaction<T>(
+        &self,
+        client: &Client,
+        after: Option<&CommitMarker>,
+        statement: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        // Our statements are all written for a particular index, and must use it even if the statistics claim that the
+        // table is empty. The timeouts apply if the node disappears, in which case the server might never notice.
+        let timeout_ms = self.primary.timeout.as_millis().saturating_mul(2).min(i32::MAX as u128);
+        let begin = format!(
+            "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; \
+             SET LOCAL enable_sort = off; SET LOCAL jit = off; SET LOCAL statement_timeout = {timeout_ms}; \
+             SET LOCAL idle_in_transaction_session_timeout = {timeout_ms}; {}",
+            after.map(check).unwrap_or_default()
+        );
+        // The driver sends a statement when its future is first polled, so the futures must be polled in order.
+        let (begun, result, committed) =
+            futures_util::future::join3(client.batch_execute(&begin), statement, client.batch_execute("COMMIT")).await;
+        begun?;
+        let result = result?;
+        committed?;
+        Ok(result)
+    }
+
+    async fn fetch(&self, client: &Client, statement: &Statement) -> Result<Vec<Columns>, Error> {
+        let Statement { sql, values, after, .. } = statement;
+        let rows = self.transaction(client, after.as_deref(), client.query_typed(sql, &parameters(values))).await?;
+        rows.iter().map(columns).collect()
+    }
+}
+
+/// Returns a statement that raises an error unless the marker's commit is visible.
+fn check(CommitMarker { store, writer, position, .. }: &CommitMarker) -> String {
+    // The instance consists of hex digits, and the writer of a cluster ID and a node name, so neither needs escaping.
+    format!("SELECT outpost_check('{}', '{writer}', {}, {})", store.instance, position.generation, position.batch)
+}
+
+fn parameters(values: &[StoreValue]) -> Vec<PgParameter<'_>> {
+    fn parameter(value: &StoreValue) -> PgParameter<'_> {
+        match value {
+            StoreValue::Null => (&None::<i64>, Type::INT8),
+            StoreValue::Number(number) => (number, Type::INT8),
+            StoreValue::Text(text) => (text, Type::TEXT),
+            StoreValue::Bytes(bytes) => (bytes, Type::BYTEA),
+        }
+    }
+    values.iter().map(parameter).collect()
+}
+
+fn columns(row: &tokio_postgres::Row) -> Result<Columns, Error> {
+    let mut values = Vec::with_capacity(row.len());
+    for (index, column) in row.columns().iter().enumerate() {
+        let value = match *column.type_() {
+            Type::INT8 => row.try_get::<_, Option<i64>>(index)?.map(StoreValue::Number),
+            Type::BYTEA => row.try_get::<_, Option<&[u8]>>(index)?.map(StoreValue::from),
+            _ => row.try_get::<_, Option<&str>>(index)?.map(|text| text.as_bytes().into()),
+        };
+        values.push(value.unwrap_or(StoreValue::Null));
+    }
+    Ok(Columns::new(values))
+}
+
+#[async_trait::async_trait]
+impl StoreEngine for PostgresEngine {
+    fn dialect(&self) -> Dialect {
+        Dialect::Postgres
+    }
+
+    fn has_own_timeouts(&self) -> bool {
+        true
+    }
+
+    fn search_for_primary(&self) {
+        self.primary.search_repeatedly();
+    }
+
+    fn set_cluster_size(&self, nodes: u32) {
+        self.primary.set_cluster_size(nodes);
+    }
+
+    async fn schema_version(&self) -> Result<i64, StoreError> {
+        let read = self.activations.run(async |client| {
+            match client.query_typed_opt("SELECT schema_version FROM outpost_store", &[]).await {
+                Ok(Some(row)) => row.try_get(0).map(Some),
+                Ok(None) => Ok(Some(0)),
+                Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(Some(0)),
+                Err(error) if error.code() == Some(&SqlState::UNDEFINED_COLUMN) => Ok(None),
+                Err(error) => Err(error),
+            }
+        });
+        read.await?.ok_or(StoreError::Obsolete)
+    }
+
+    async fn migrate(&self, script: String) -> Result<(), StoreError> {
+        self.activations.run(async |client| client.batch_execute(&script).await).await
+    }
+
+    async fn identity(&self) -> Result<StoreIdentity, StoreError> {
+        let read = self.activations.run(async |client| {
+            let row = client.query_typed_one("SELECT id, outpost_instance() FROM outpost_store", &[]).await?;
+            Ok(StoreIdentity { id: row.try_get(0)?, instance: row.try_get(1)? })
+        });
+        read.await
+    }
+
+    async fn register(&self, writer: String) -> Result<(StoreIdentity, BatchPosition), StoreError> {
+        let registered = self.commits.run(async |client| {
+            let row = client.query_typed_one("SELECT * FROM outpost_register($1)", &[(&writer, Type::TEXT)]).await?;
+            let identity = StoreIdentity { id: row.try_get(0)?, instance: row.try_get(1)? };
+            Ok((identity, BatchPosition { generation: row.try_get(2)?, batch: row.try_get(3)? }))
+        });
+        registered.await
+    }
+
+    async fn raise(&self, after: Arc<CommitMarker>, statements: String) -> Result<i64, StoreError> {
+        // The check can't come first, because `statements` begins by setting the isolation level.
+        let script = format!("{statements}; {}; {ALLOCATE_BLOCK}", check(&after));
+        let messages = self.activations.run(async |client| client.simple_query(&script).await).await?;
+        // The last message ends the last statement, and is preceded by its row.
+        let block = match messages.iter().nth_back(1) {
+            Some(SimpleQueryMessage::Row(row)) => row.get(0).and_then(|block| block.parse().ok()),
+            _ => None,
+        };
+        block.ok_or_else(|| StoreError::Rejected("table `outpost_activations` is empty".to_owned()))
+    }
+
+    async fn execute(
+        &self,
+        after: Arc<CommitMarker>,
+        statements: String,
+        kind: StatementKind,
+    ) -> Result<(), StoreError> {
+        let script = format!("{statements}; {}", check(&after));
+        self.run(kind, async |client| client.batch_execute(&script).await).await
+    }
+
+    async fn query(&self, statement: Statement) -> Result<Vec<Columns>, StoreError> {
+        self.run(statement.kind, async |client| self.fetch(client, &statement).await).await
+    }
+
+    async fn update(&self, Statement { sql, values, after, kind }: Statement) -> Result<u64, StoreError> {
+        if kind == StatementKind::ClusterRecord {
+            // All nodes update the same row. Without an explicit transaction, the statement is sent in one piece, so a
+            // node cannot freeze while it holds the row lock.
+            return self.run(kind, async |client| client.execute_typed(sql, &parameters(&values)).await).await;
+        }
+        let updated = self.pool.run(async |client| {
+            self.transaction(client, after.as_deref(), client.execute_typed(sql, &parameters(&values))).await
+        });
+        updated.await
+    }
+
+    async fn commit(&self, batch: Arc<WriteBatch>) -> Result<CommitResult, StoreError> {
+        self.commits.run(async |client| commit::run(client, &batch).await).await
+    }
+
+    async fn load(
+        &self,
+        after: Arc<CommitMarker>,
+        lookups: Vec<EntityLookup>,
+    ) -> Result<Vec<LookupResult>, StoreError> {
+        self.loads.run(async |client| load(client, &after, &lookups).await).await
+    }
+
+    async fn read(&self, after: Arc<CommitMarker>, reads: Vec<RangeRead>) -> Result<Vec<RangePage>, StoreError> {
+        self.reads.run(async |client| read_all(client, &after, &reads).await).await
+    }
+}
+
+/// Sends all reads without waiting for a response in between.
+async fn read_all(client: &Client, after: &CommitMarker, reads: &[RangeRead]) -> Result<Vec<RangePage>, Error> {
+    let mut pending = Vec::with_capacity(reads.len());
+    for read in reads {
+        pending.push(range_read::run(client, after, read));
+    }
+    futures_util::future::join_all(pending).await.into_iter().collect()
+}
+
+async fn load(client: &Client, after: &CommitMarker, lookups: &[EntityLookup]) -> Result<Vec<LookupResult>, Error> {
+    let modules: Vec<&str> = lookups.iter().map(|it| it.fencing_token.shard.module()).collect();
+    let hashes: Vec<i64> = lookups.iter().map(|it| it.key.key_hash().into()).collect();
+    let keys: Vec<&[u8]> = lookups.iter().map(|it| it.key.as_bytes()).collect();
+    let calls: Vec<Option<&[u8]>> = lookups.iter().map(|it| Some(&it.call.as_ref()?[..])).collect();
+    let parameters: [PgParameter<'_>; 8] = [
+        (&after.store.instance, Type::TEXT),
+        (&after.writer, Type::TEXT),
+        (&after.position.generation, Type::INT8),
+        (&after.position.batch, Type::INT8),
+        (&modules, Type::TEXT_ARRAY),
+        (&hashes, Type::INT8_ARRAY),
+        (&keys, Type::BYTEA_ARRAY),
+        (&calls, Type::BYTEA_ARRAY),
+    ];
+    let rows = client.query_typed("SELECT * FROM outpost_load($1, $2, $3, $4, $5, $6, $7, $8)", &parameters).await?;
+    let mut loaded = Vec::with_capacity(lookups.len());
+    for (lookup, row) in lookups.iter().zip(rows) {
+        let mut found = LookupResult::default();
+        if let Some(version) = row.try_get("version")? {
+            let state: String = row.try_get("state")?;
+            found.row = Some(Row { version, state: state.into_bytes(), reminders: row.try_get("reminders")? });
+        }
+        // The response itself is `NULL` if it was not cached, so use the timestamp to detect whether the row exists.
+        let has_response = row.try_get::<_, Option<i64>>("at_ms")?.is_some();
+        if has_response && let Some(call) = lookup.call {
+            found.response = Some(StoredResponse { call, response: row.try_get("response")? });
+        }
+        loaded.push(found);
+    }
+    Ok(loaded)
+}

@@ -1,0 +1,64 @@
+//! Reads or counts a range of an index or collection by calling one of the store's SQL functions.
+
+use outpost_proto::shard::Key;
+use outpost_store::{
+    batch::{CommitMarker, RowValue},
+    range_read::{MAX_PAGE_BYTES, RangePage, RangeRead, RangeRow, RangeSource},
+};
+use tokio_postgres::{
+    Client, Error,
+    types::{ToSql, Type},
+};
+
+const READ: &str = "SELECT * FROM outpost_read($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)";
+const READ_ROWS: &str = "SELECT * FROM outpost_read_rows($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)";
+const COUNT: &str = "SELECT * FROM outpost_count($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)";
+
+pub(crate) async fn run(client: &Client, after: &CommitMarker, read: &RangeRead) -> Result<RangePage, Error> {
+    let mut definition = None;
+    let mut collection = None;
+    let mut key = None;
+    match &read.source {
+        RangeSource::Index { definition: expected, collection: indexed } => {
+            definition = Some(&**expected);
+            collection = *indexed;
+        }
+        RangeSource::Collection { key: owner } => key = Some(owner.as_bytes()),
+    }
+    let module = &*read.module;
+    let limit = read.limit as i64;
+    let max_bytes = MAX_PAGE_BYTES as i64;
+    let mut parameters: Vec<(&(dyn ToSql + Sync), Type)> = vec![
+        (&after.store.instance, Type::TEXT),
+        (&after.writer, Type::TEXT),
+        (&after.position.generation, Type::INT8),
+        (&after.position.batch, Type::INT8),
+        (&module, Type::TEXT),
+        (&read.name, Type::TEXT),
+        (&definition, Type::TEXT),
+        if collection.is_some() { (&collection, Type::TEXT) } else { (&key, Type::BYTEA) },
+        (&read.from, Type::BYTEA),
+        (&read.to, Type::BYTEA),
+    ];
+    if read.is_count {
+        parameters.push((&limit, Type::INT8));
+        let found = client.query_typed_one(COUNT, &parameters).await?;
+        let count = found.try_get::<_, i64>(1)? as u32;
+        return Ok(RangePage { id: found.try_get(0)?, rows: Vec::new(), count });
+    }
+    parameters.push((&read.is_descending, Type::BOOL));
+    parameters.push((&limit, Type::INT8));
+    parameters.push((&max_bytes, Type::INT8));
+    let found = client.query_typed(if collection.is_some() { READ_ROWS } else { READ }, &parameters).await?;
+    let Some((header, found)) = found.split_first() else { return Ok(RangePage::default()) };
+    let mut rows = Vec::with_capacity(found.len());
+    for row in found {
+        let mut value = None;
+        if let Some(version) = row.try_get(2)? {
+            value = Some(RowValue { version, json: row.try_get::<_, String>(3)?.into() });
+        }
+        let key = Key::new(row.try_get::<_, Option<&[u8]>>(1)?.unwrap_or_default());
+        rows.push(RangeRow { entry: row.try_get(0)?, key, value });
+    }
+    Ok(RangePage { id: header.try_get(0)?, rows, count: 0 })
+}

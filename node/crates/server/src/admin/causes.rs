@@ -1,0 +1,410 @@
+//! Groups the problems reported for all nodes, modules and shards into one status line per root cause (INV-17).
+//!
+//! A single cause can have many symptoms. For example, a misconfigured store prevents every shard of every durable
+//! module from being placed on any node. The most fundamental causes are therefore listed first, and a symptom is
+//! omitted if an earlier line already explains it. This module performs no I/O.
+//!
+//! The node does this rather than the CLI, so that the dashboard, `outpost status --check` and scripts see the same
+//! list.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use outpost_call::supervision::Problem;
+use outpost_cluster::{Member, Members, NotReadyReason};
+use outpost_core::health::{LeaseHealth, Symptom};
+use outpost_placement::{Hosting, Node, State};
+use outpost_proto::{
+    admin::v1::ClusterModule,
+    external::TARGET,
+    id::{ModuleName, NodeId},
+    shard::abbreviate,
+};
+
+/// Maximum number of modules or nodes to list in one line.
+const MAX_NAMES: usize = 12;
+/// Maximum number of scheduler reasons to include in one line. `outpost module describe` shows the full list.
+const MAX_REASONS: usize = 4;
+
+#[derive(Debug)]
+pub(super) struct StatusLines {
+    pub(super) all: Vec<String>,
+    /// The subset of `all` that reports [data problems](Problem::DATA).
+    pub(super) data: Vec<String>,
+}
+
+/// Returns one status line per cause, with root causes first.
+///
+/// Loss of quorum (`lacks_majority`) is not included because the caller reports it.
+pub(super) fn lines(state: &State, members: &Members, modules: &[ClusterModule], lacks_majority: bool) -> StatusLines {
+    let mut causes = RootCauses::default();
+    let mut store_problems = Vec::new();
+    for (node, member) in members.iter().filter(|(_, member)| member.alive) {
+        let Some(record) = record(state, node, member) else { continue };
+        // No lease can be renewed without a quorum, so lease problems would only be noise.
+        if !lacks_majority {
+            causes.add_lease(state, node, member.lease);
+        }
+        if let Some(problem) = state.store_problem(record) {
+            let is_outage = matches!(record.store, Some(Err(_)));
+            let text = match separate_files(state, record) {
+                Some(text) => text,
+                None if is_outage => problem.clone(),
+                None => format!("durable modules cannot run: {problem}"),
+            };
+            let key = if is_outage { CauseKey::StoreOutage } else { CauseKey::text(&text) };
+            for (module, _) in record.modules.iter().filter(|(_, declared)| declared.uses_store) {
+                causes.add(Some(module.as_str()), Some(node), key.clone(), &text);
+            }
+            store_problems.push(problem);
+        } else if let Some(unready) = &member.unready {
+            causes.add_unready(node, unready);
+        }
+    }
+    for (node, member) in members.iter().filter(|(_, member)| member.alive) {
+        causes.add_symptoms(state, node, member);
+    }
+    for module in modules {
+        if module.kind == TARGET && module.moving_to.is_empty() {
+            causes.add_external(module, members);
+        }
+        causes.add_placement(module, &store_problems);
+    }
+    causes.add_ejections(members, modules);
+    causes.add_unreachable(members, modules);
+    let all: Vec<String> = causes.found.iter().map(RootCause::line).collect();
+    let data = causes.data.iter().map(|key| all[causes.positions[key]].clone()).collect();
+    StatusLines { all, data }
+}
+
+/// Returns the placement log's record for a member, or `None` if the node has left or the record belongs to a different
+/// incarnation.
+fn record<'a>(state: &'a State, node: &NodeId, member: &Member) -> Option<&'a Node> {
+    state.nodes.get(node).filter(|record| !record.left && record.generation == member.generation)
+}
+
+/// Returns a problem description if this node is using its own SQLite database but the cluster's data is stored in
+/// another node's.
+fn separate_files(state: &State, record: &Node) -> Option<String> {
+    let own = record.store.as_ref()?.as_ref().ok()?;
+    let recorded = state.store.as_ref()?;
+    let mut present = state.nodes.values().filter(|other| !other.left);
+    let is_in_use = present.any(|other| matches!(&other.store, Some(Ok(store)) if store.id == recorded.id));
+    (own.id != recorded.id && own.is_sqlite() && recorded.is_sqlite() && is_in_use).then(|| {
+        format!(
+            "durable modules cannot run because each node has a separate SQLite file and the data is in {}; to enable \
+             failover, set `store.url` to a PostgreSQL database that all nodes can reach",
+            recorded.place
+        )
+    })
+}
+
+/// Key used to group problem reports. Reports with equal keys are merged into one line.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum CauseKey {
+    Text(String),
+    /// A specific kind of problem in a specific module.
+    Kind {
+        module: String,
+        kind: String,
+    },
+    StoreOutage,
+    StoreGrowth,
+}
+
+impl CauseKey {
+    fn text(text: &str) -> Self {
+        Self::Text(text.to_owned())
+    }
+
+    fn kind(module: &str, kind: &str) -> Self {
+        Self::Kind { module: module.to_owned(), kind: kind.to_owned() }
+    }
+
+    fn of(module: &ModuleName, symptom: &Symptom) -> Self {
+        match symptom.kind.as_str() {
+            "" => Self::text(&symptom.text),
+            kind if kind == Problem::StoreUnreachable.kind() => Self::StoreOutage,
+            kind if kind == Problem::StoreGrowth.kind() => Self::StoreGrowth,
+            // Each node can be stuck on a different index or entity, and the operator has to fix all of them.
+            kind if kind == Problem::Index.kind() => Self::text(&symptom.text),
+            kind => Self::kind(module.module(), kind),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct RootCause<'a> {
+    /// Text of the first report received for this cause.
+    text: String,
+    /// The affected modules and shards.
+    modules: BTreeSet<&'a str>,
+    /// Nodes whose report matches `text` exactly.
+    nodes: BTreeSet<&'a str>,
+    /// Nodes that report the same cause with different text.
+    others: BTreeSet<&'a str>,
+}
+
+impl RootCause<'_> {
+    fn line(&self) -> String {
+        let mut line = String::new();
+        if !self.modules.is_empty() {
+            // `abbreviate` joins the shards of a module without spaces, so this splits only between modules.
+            let modules = abbreviate(self.modules.iter().copied());
+            line += &format!("{}: ", list(modules.split(", ")));
+        }
+        if !self.nodes.is_empty() {
+            line += &format!("on {}, ", list(self.nodes.iter().copied()));
+        }
+        // The command can only be completed here, because modules with the same cause are merged into one line.
+        let names: BTreeSet<&str> = self.modules.iter().filter_map(|name| name.split('/').next()).collect();
+        match names.first() {
+            Some(name) if names.len() == 1 => {
+                line += &self.text.replace("module describe MODULE`", &format!("module describe {name}`"));
+            }
+            _ => line += &self.text,
+        }
+        let others = list(self.others.difference(&self.nodes).copied());
+        if !others.is_empty() {
+            line += &format!(" (also on {others})");
+        }
+        line
+    }
+}
+
+fn list<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    let names: Vec<&str> = names.collect();
+    match names.split_at_checked(MAX_NAMES) {
+        Some((named, rest)) if !rest.is_empty() => format!("{} and {} more", named.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}
+
+#[derive(Debug, Default)]
+struct RootCauses<'a> {
+    found: Vec<RootCause<'a>>,
+    positions: BTreeMap<CauseKey, usize>,
+    /// The causes that are data problems.
+    data: BTreeSet<CauseKey>,
+}
+
+impl<'a> RootCauses<'a> {
+    fn add(&mut self, module: Option<&'a str>, node: Option<&'a NodeId>, identity: CauseKey, text: &str) {
+        let position = *self.positions.entry(identity).or_insert(self.found.len());
+        if position == self.found.len() {
+            self.found.push(RootCause { text: text.to_owned(), ..RootCause::default() });
+        }
+        let cause = &mut self.found[position];
+        cause.modules.extend(module);
+        let nodes = if cause.text == text { &mut cause.nodes } else { &mut cause.others };
+        nodes.extend(node.map(NodeId::as_str));
+    }
+
+    fn add_lease(&mut self, state: &'a State, node: &'a NodeId, lease: LeaseHealth) {
+        let what = match lease {
+            LeaseHealth::Held => return,
+            LeaseHealth::NoHeartbeat => {
+                let text = "durable modules and cron jobs are paused because heartbeats to the store are failing; check \
+                            the database and the node's log";
+                return self.add(None, Some(node), CauseKey::text(text), text);
+            }
+            LeaseHealth::Missing => {
+                "exclusive modules and shards are unavailable because the node cannot renew its lease"
+            }
+            LeaseHealth::Unstable => {
+                "exclusive modules and shards are intermittently unavailable because the node's lease keeps expiring"
+            }
+        };
+        let text = format!("{what}; check the node for CPU starvation, and the voters for network or disk problems");
+        self.add(None, Some(node), CauseKey::text(&text), &text);
+        for (module, assignment) in &state.assignments {
+            if matches!(assignment.hosting, Hosting::Exclusive { .. }) && assignment.hosts().contains(&node) {
+                self.add(Some(module.module()), Some(node), CauseKey::text(&text), &text);
+            }
+        }
+    }
+
+    fn add_unready(&mut self, node: &'a NodeId, unready: &'a NotReadyReason) {
+        let error = if unready.error.is_empty() { "the first attempt is still in progress" } else { &unready.error };
+        match &unready.module {
+            Some(module) => {
+                let text = format!(
+                    "the node is not ready because the module has not started: {error}; fix the module's \
+                     configuration or roll back"
+                );
+                self.add(Some(module.as_str()), Some(node), CauseKey::kind(module.as_str(), Symptom::FAILED), &text);
+            }
+            None => {
+                let text =
+                    format!("the node is not ready because it cannot write to the store: {error}; check `store.url`");
+                self.add(None, Some(node), CauseKey::text(&text), &text);
+            }
+        }
+    }
+
+    /// Adds a line for each unreachable module that is not already covered by an earlier line.
+    fn add_unreachable(&mut self, members: &'a Members, modules: &[ClusterModule]) {
+        let named = self.found.iter().flat_map(|cause| &cause.modules);
+        let mut explained: BTreeSet<&str> = named.filter_map(|name| name.split('/').next()).collect();
+        // If a module is serving, an earlier line about it (such as an oversized entity) does not explain why calls
+        // fail to reach it.
+        for module in modules.iter().filter(|module| matches!(module.state.as_str(), "serving" | "impaired")) {
+            explained.remove(module.name.as_str());
+        }
+        for (node, member) in members.iter().filter(|(_, member)| member.alive) {
+            for (module, health) in
+                member.module_health.iter().filter(|(module, _)| !explained.contains(module.as_str()))
+            {
+                if let Some(reason) = &health.unreached {
+                    let text = format!(
+                        "calls are failing before they reach the module: {reason}; run `outpost module describe \
+                         MODULE` for details"
+                    );
+                    self.add(Some(module.as_str()), Some(node), CauseKey::text(&text), &text);
+                }
+            }
+        }
+    }
+
+    /// Adds the problems that a node reports for its modules.
+    fn add_symptoms(&mut self, state: &State, node: &'a NodeId, member: &'a Member) {
+        // If the node cannot use the store, that was reported already and explains any failure of its durable modules.
+        let storeless = record(state, node, member).filter(|record| state.store_problem(record).is_some());
+        for (module, health) in &member.module_health {
+            let declared = storeless.and_then(|record| record.modules.get(module.module()));
+            if declared.is_some_and(|declared| declared.uses_store) {
+                continue;
+            }
+            // A store outage also makes loads, saves and starts fail, so report only the outage.
+            let outage = health.symptoms.iter().find(|symptom| symptom.kind == Problem::StoreUnreachable.kind());
+            for symptom in outage.map_or(health.symptoms.as_slice(), std::slice::from_ref) {
+                if symptom.kind != Symptom::EJECTED {
+                    self.add(Some(module.module()), Some(node), CauseKey::of(module, symptom), &symptom.text);
+                }
+                if Problem::DATA.iter().any(|problem| problem.kind() == symptom.kind) {
+                    self.data.insert(CauseKey::of(module, symptom));
+                }
+            }
+        }
+        for (module, load) in &member.pools {
+            if let Some(problem) = &load.problem {
+                self.add(Some(module.as_str()), Some(node), CauseKey::text(problem), problem);
+            }
+        }
+    }
+
+    /// Adds a line for each host that outlier detection has ejected.
+    ///
+    /// Ejections are not reported while any host is down or the store is unreachable. In those situations, a healthy
+    /// host can be ejected merely for passing on errors from its dependencies.
+    fn add_ejections(&mut self, members: &'a Members, modules: &[ClusterModule]) {
+        let mut hosts = modules.iter().flat_map(|module| &module.hosts);
+        let has_dead_host =
+            hosts.any(|host| members.iter().any(|(node, member)| node.as_str() == host.node && !member.alive));
+        if has_dead_host || self.positions.contains_key(&CauseKey::StoreOutage) {
+            return;
+        }
+        for (node, member) in members.iter().filter(|(_, member)| member.alive) {
+            for (module, health) in &member.module_health {
+                for symptom in health.symptoms.iter().filter(|symptom| symptom.kind == Symptom::EJECTED) {
+                    self.add(Some(module.module()), Some(node), CauseKey::text(&symptom.text), &symptom.text);
+                }
+            }
+        }
+    }
+
+    fn add_external(&mut self, module: &'a ClusterModule, members: &'a Members) {
+        for (node, member) in members.iter().filter(|(_, member)| member.alive) {
+            if let Some(problem) = member.externals.get(module.name.as_str()).and_then(|it| it.problem.as_ref()) {
+                self.add(Some(&module.name), Some(node), CauseKey::kind(&module.name, TARGET), problem);
+            }
+        }
+    }
+
+    /// Adds the scheduler's reasons why a module or its shards are unplaced or misplaced.
+    fn add_placement(&mut self, module: &'a ClusterModule, store_problems: &[String]) {
+        let has_failed = self.positions.contains_key(&CauseKey::kind(&module.name, Symptom::FAILED));
+        let outage = self.positions.get(&CauseKey::StoreOutage).map(|position| &self.found[*position]);
+        let is_in_outage = outage.is_some_and(|outage| outage.modules.contains(module.name.as_str()));
+        let parts = if module.shards.is_empty() { std::slice::from_ref(module) } else { &module.shards };
+        for part in parts.iter().filter(|part| !part.problems.is_empty()) {
+            let lacks_store = part.problems.iter().any(|it| store_problems.iter().any(|store| it.ends_with(store)));
+            let is_failing = has_failed && part.hosts.iter().any(|host| host.state != "serving");
+            let waits_for_store =
+                is_in_outage && part.hosts.iter().any(|host| host.state == "starting" || host.state == "failed");
+            if lacks_store || is_failing || waits_for_store {
+                continue;
+            }
+            let reasons = &part.problems[..part.problems.len().min(MAX_REASONS)];
+            let text = format!("{}; run `outpost module describe MODULE` for details", reasons.join("; "));
+            self.add(Some(&part.name), None, CauseKey::text(&text), &text);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use outpost_core::health::ModuleHealth;
+
+    use super::*;
+
+    /// Returns the status lines for a list of `[node, module, kind, text]` reports.
+    fn merged(reports: &[[&str; 4]]) -> StatusLines {
+        let mut members = Members::new();
+        for [node, module, kind, text] in reports {
+            let new = Member { alive: true, ..Member::new(1, "127.0.0.1:1".parse().unwrap()) };
+            let member = Arc::make_mut(members.entry(NodeId::parse(node).unwrap()).or_insert(Arc::new(new)));
+            let health: &mut ModuleHealth = member.module_health.entry(ModuleName::parse(module).unwrap()).or_default();
+            health.symptoms.push(Symptom::new(kind, (*text).to_owned()));
+        }
+        lines(&State::default(), &members, &[], false)
+    }
+
+    #[test]
+    fn data_problems_are_listed_separately() {
+        let lines = merged(&[["a", "cart", "store", "cannot save"], ["a", "cart", "index-build", "50% built"]]);
+        assert_eq!(lines.all, ["cart: on a, cannot save", "cart: on a, 50% built"]);
+        assert_eq!(lines.data, ["cart: on a, 50% built"]);
+    }
+
+    #[test]
+    fn store_outage_is_one_line_and_hides_its_symptoms() {
+        let reports = [
+            ["a", "cart", "store-unreachable", "no connection"],
+            ["a", "cart", "store", "can't save"],
+            ["b", "orders", "store-unreachable", "no connection"],
+            ["b", "site", "ejected", "avoids a"],
+        ];
+        assert_eq!(merged(&reports[3..]).all, ["site: on b, avoids a"]);
+        assert_eq!(merged(&reports).all, ["cart, orders: on a, b, no connection"]);
+    }
+
+    #[test]
+    fn store_growth_is_one_line() {
+        let reports = [["a", "cart", "store-growth", "no vacuum"], ["b", "orders", "store-growth", "no vacuum"]];
+        assert_eq!(merged(&reports).all, ["cart, orders: on a, b, no vacuum"]);
+    }
+
+    #[test]
+    fn problems_are_grouped_by_module_and_kind() {
+        let reports =
+            [["a", "cart", "fence", "in cart/0"], ["b", "cart", "fence", "in cart/1"], ["b", "orders", "fence", "off"]];
+        assert_eq!(merged(&reports).all, ["cart: on a, in cart/0 (also on b)", "orders: on b, off"]);
+    }
+
+    #[test]
+    fn unplaced_modules_with_same_reasons_share_a_line() {
+        let unplaced = |name: &str| ClusterModule {
+            name: name.to_owned(),
+            problems: vec!["a: it is cordoned".to_owned(), "b: it is draining".to_owned()],
+            ..ClusterModule::default()
+        };
+        let cart = ClusterModule { shards: ["cart/0", "cart/1", "cart/2"].map(unplaced).into(), ..unplaced("cart") };
+        assert_eq!(
+            lines(&State::default(), &Members::new(), &[cart, unplaced("orders")], false).all,
+            ["cart/0-2, orders: a: it is cordoned; b: it is draining; run `outpost module describe MODULE` for \
+                 details"]
+        );
+    }
+}

@@ -1,0 +1,288 @@
+//! Serves HTTP requests for web modules.
+//!
+//! ```text
+//!                                                    ┌─ no body, local module ─▶ router ─┬─▶ response
+//! request ─▶ mount ─▶ normalize ─▶ origin ─▶ policy ─┤                                   │
+//!                                                    └─ intake ─▶ call (local or remote) ┴─▶ event stream, socket
+//! ```
+
+mod normalize;
+pub(crate) mod sockets;
+mod tunnel;
+
+use std::{
+    cmp::Reverse,
+    mem,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use bytes::{Bytes, BytesMut};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture, stream};
+use http::{Method, StatusCode, uri::PathAndQuery};
+use http_body::{Body as _, Frame};
+use http_body_util::{BodyExt as _, StreamBody};
+use outpost_call::{
+    call::{activity::ConnectionActivity, fast_path::page::WebCall, retry::replay::MAX_REPLAY_BYTES},
+    context::{
+        message::{PREFIX, Request, Response, code_in, put_prefix},
+        web::{
+            self, ConnectionInfo, WebMethod, WebResponseInfo, error_page::error, mount::Mount, parts::CoalescedBody,
+        },
+    },
+    link::STREAM_WINDOW,
+};
+use outpost_proto::id::ModuleName;
+use outpost_security::ConnectionLifetime;
+use tonic::{Status, body::Body};
+
+use super::{
+    calls::{CallPeer, CallRouter},
+    intake::{BodyFormat, Pace},
+    origins::{AllowedOrigins, authority},
+};
+use normalize::Upgrade;
+use sockets::{SocketPermit, SocketTracker};
+
+/// A routing entry that maps a mount point to a web module.
+#[derive(Debug)]
+pub struct WebRoute {
+    mount: Mount,
+    /// The gRPC method path for each [`WebMethod`].
+    methods: [PathAndQuery; 3],
+}
+
+impl WebRoute {
+    pub fn new(module: &ModuleName, mount: Mount) -> Self {
+        let service = web::service(module.as_str());
+        let methods = WebMethod::ALL
+            .map(|web_method| web_method.path(&service).parse().expect("module names are valid in a URI path"));
+        Self { mount, methods }
+    }
+}
+
+/// Routes HTTP requests to web modules.
+pub(super) struct WebIngress {
+    /// Routes, ordered from most to least specific.
+    sites: Vec<WebRoute>,
+    calls: CallRouter,
+    /// A copy of `calls` without request limits. Upgraded connections are limited by socket permits instead, and only
+    /// read as fast as the module consumes data.
+    upgrades: CallRouter,
+    max_message: usize,
+    origins: Arc<AllowedOrigins>,
+    sockets: Arc<SocketTracker>,
+}
+
+/// Information about the client connection on which a request arrived.
+#[derive(Clone)]
+pub(super) struct WebClient {
+    pub(super) peer: CallPeer,
+    pub(super) remote: ConnectionInfo,
+    pub(super) activity: Arc<ConnectionActivity>,
+    /// Validity period of the client's certificate, if it presented one.
+    pub(super) lifetime: Option<Arc<ConnectionLifetime>>,
+}
+
+impl WebIngress {
+    pub(super) fn new(
+        mut sites: Vec<WebRoute>,
+        calls: CallRouter,
+        origins: Arc<AllowedOrigins>,
+        sockets: Arc<SocketTracker>,
+    ) -> Self {
+        sites.sort_by_key(|site| Reverse(site.mount.specificity()));
+        let max_message = calls.intake.as_ref().map_or(usize::MAX, |intake| intake.max_message());
+        Self { sites, upgrades: CallRouter { intake: None, ..calls.clone() }, calls, max_message, origins, sockets }
+    }
+
+    /// Returns the index of the route that matches the request.
+    pub(super) fn find(&self, request: &Request) -> Option<usize> {
+        let path = Some(request.uri().path()).filter(|path| path.starts_with('/'))?;
+        let authority = authority(request);
+        self.sites.iter().position(|site| site.mount.matches(authority, path))
+    }
+
+    /// Serves a request. Dropping the returned future or the response body cancels the call.
+    pub(super) async fn serve(self: Arc<Self>, site: usize, request: Request, web_client: WebClient) -> Response {
+        self.respond(&self.sites[site], request, web_client).await.unwrap_or_else(|it| error(it).map(Body::new))
+    }
+
+    async fn respond(&self, site: &WebRoute, request: Request, web_client: WebClient) -> Result<Response, Status> {
+        let (mut head, body) = request.into_parts();
+        normalize::check_host(&head.headers)?;
+        let remote = normalize::remote(web_client.remote, self.calls.forwarded_address(&head.headers), &head.headers);
+        let upgrade = Upgrade::take(&mut head, body.is_end_stream());
+        normalize::normalize(&mut head, upgrade.is_some());
+        let verb = head.method.clone();
+        let mut request = Request::from_parts(head, body);
+        if !site.mount.allows_cross_origin {
+            self.origins.check_page(&request, upgrade.is_some())?;
+        }
+        if upgrade.is_none()
+            && let Some(response) = self.try_fast_path(site, &mut request, remote, &web_client.peer).await?
+        {
+            return self.page(response, &verb, remote);
+        }
+        // Box the general path to keep the future small for fast-path requests.
+        Box::pin(self.call(site, request, upgrade, remote, web_client)).await
+    }
+
+    /// Tries to serve a request on the fast path. Returns `None` and leaves the request intact if it is not eligible.
+    async fn try_fast_path(
+        &self,
+        site: &WebRoute,
+        request: &mut Request,
+        remote: ConnectionInfo,
+        peer: &CallPeer,
+    ) -> Result<Option<Response>, Status> {
+        if !request.body().is_end_stream() {
+            return Ok(None);
+        }
+        let method = &site.methods[WebMethod::Request as usize];
+        let Some(call) = self.calls.admit_page(method, request, peer)? else { return Ok(None) };
+        // Expose only the extension that the router would also see if the request had been forwarded to another node.
+        let of_connection = mem::take(request.extensions_mut());
+        request.extensions_mut().insert(remote);
+        let response = call.serve(request).await;
+        *request.extensions_mut() = of_connection;
+        response
+    }
+
+    /// Serves a request by wrapping it in a gRPC call.
+    async fn call(
+        &self,
+        site: &WebRoute,
+        request: Request,
+        upgrade: Option<Upgrade>,
+        remote: ConnectionInfo,
+        web_client: WebClient,
+    ) -> Result<Response, Status> {
+        let (mut head, body) = request.into_parts();
+        let verb = head.method.clone();
+        // Bodies up to this size are buffered, so the request can be retried if a host rejects it.
+        let max = (MAX_REPLAY_BYTES - PREFIX).min(self.max_message) as u64;
+        let mut tunnel = None;
+        let (web_method, body) = match upgrade {
+            Some(upgrade) => {
+                let (opening, inbound) = tunnel::prepare(
+                    upgrade,
+                    self.sockets.permit(remote.address)?,
+                    web_client.activity,
+                    web_client.lifetime,
+                );
+                tunnel = Some(opening);
+                (WebMethod::Upgrade, framed(inbound, self.max_message))
+            }
+            None if body.size_hint().exact().is_some_and(|size| size <= max) => (WebMethod::Request, body),
+            None => (WebMethod::Upload, framed(CoalescedBody::of(body), self.max_message)),
+        };
+        web::wrap_request(&mut head, site.methods[web_method as usize].clone().into(), remote);
+
+        let mut request = Request::from_parts(head, body);
+        let calls = if tunnel.is_some() { &self.upgrades } else { &self.calls };
+        let has_envelopes = web_method != WebMethod::Request;
+        let is_here = calls.table.find(request.uri().path()).is_ok_and(|slot| WebCall::is_possible(slot));
+        // An upload to another node can have a full flow control window in transit, which counts toward the memory
+        // limit.
+        let ahead = if is_here { 0 } else { STREAM_WINDOW as usize };
+        let format = BodyFormat { has_envelopes, encoding: None, translator: None, pace: Pace::Steady { ahead } };
+        let admitted = calls.admit(&mut request, |_| Ok(format))?;
+        // Extensions can't be forwarded to another node, so clear them for local modules too.
+        request.extensions_mut().clear();
+        let (mut head, body) = calls.serve(admitted, request, None, web_client.peer).await.into_response().into_parts();
+
+        let Some(WebResponseInfo { status, .. }) = WebResponseInfo::of(&head.headers) else {
+            return Err(Status::from_header_map(&head.headers)
+                .unwrap_or_else(|| Status::internal("web module did not return an HTTP response")));
+        };
+        head.status = status;
+        web::unescape(&mut head.headers);
+        // If the module declined the upgrade, release the permit now, because the response may need one for an event
+        // stream.
+        if status != StatusCode::SWITCHING_PROTOCOLS {
+            tunnel = None;
+        }
+        if let Some(tunnel) = tunnel {
+            return Ok(tunnel.open(head, body, &self.sockets));
+        }
+        self.page(Response::from_parts(head, body), &verb, remote)
+    }
+
+    /// Wraps a module's response for the client, acquiring a socket permit if it is an event stream.
+    fn page(&self, response: Response, verb: &Method, remote: ConnectionInfo) -> Result<Response, Status> {
+        let (head, body) = response.into_parts();
+        let mut body = PageBody { body, close_signal: None, _permit: None };
+        if web::is_event_stream(&head) {
+            let permit = self.sockets.permit(remote.address)?;
+            if web::is_endless(&head, verb) {
+                body.close_signal = Some(async move { permit.close_signal().await }.boxed());
+            } else {
+                body._permit = Some(permit);
+            }
+        }
+        Ok(Response::from_parts(head, Body::new(body)))
+    }
+}
+
+/// Wraps the chunks of `body` in gRPC messages of at most `max` bytes. Request trailers are dropped.
+fn framed(body: Body, max: usize) -> Body {
+    let messages = body.into_data_stream().map_ok(move |data| {
+        let frames: Vec<Result<_, Status>> = data.chunks(max).map(|part| Ok(message_frame(part))).collect();
+        stream::iter(frames)
+    });
+    Body::new(StreamBody::new(messages.try_flatten().fuse()))
+}
+
+/// Returns a data frame containing `part` as a single gRPC message.
+fn message_frame(part: &[u8]) -> Frame<Bytes> {
+    let mut message = BytesMut::with_capacity(PREFIX + part.len());
+    put_prefix(part.len(), &mut message);
+    message.extend_from_slice(part);
+    Frame::data(message.freeze())
+}
+
+/// The response body of a web module.
+///
+/// If the call is aborted, the body ends with an error, which closes the connection or resets the stream. This matters
+/// because clients treat a clean end as a complete response, and some never reconnect after one.
+struct PageBody {
+    body: Body,
+    /// A future that holds the socket permit and completes when the stream should be closed for shutdown. Only used for
+    /// event streams that never end.
+    close_signal: Option<BoxFuture<'static, ()>>,
+    /// Socket permit for a finite event stream. Shutdown waits for such streams to finish.
+    _permit: Option<SocketPermit>,
+}
+
+impl PageBody {
+    fn abort(&mut self) -> Status {
+        self.close_signal = None;
+        Status::aborted("response was aborted before it completed")
+    }
+}
+
+impl http_body::Body for PageBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        if self.close_signal.as_mut().is_some_and(|close_signal| close_signal.poll_unpin(cx).is_ready()) {
+            return Poll::Ready(Some(Err(self.abort())));
+        }
+        let Some(mut frame) = ready!(Pin::new(&mut self.body).poll_frame(cx)?) else { return Poll::Ready(None) };
+        if let Some(trailers) = frame.trailers_mut() {
+            // A gRPC status in the trailers means that the call failed. It is not an HTTP trailer for the client.
+            if code_in(trailers).is_some() {
+                return Poll::Ready(Some(Err(self.abort())));
+            }
+            web::unescape(trailers);
+        }
+        Poll::Ready(Some(Ok(frame)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+}

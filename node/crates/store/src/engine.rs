@@ -1,0 +1,232 @@
+//! The [`StoreEngine`] trait, which is the minimal interface that the store requires from a database.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use outpost_proto::{id::Timestamp, shard::Key};
+
+use crate::{
+    batch::{BatchPosition, CallDigest, CommitMarker, CommitResult, FencingToken, Row, StoredResponse, WriteBatch},
+    condition::StoreIdentity,
+    dialect::Dialect,
+    range_read::{RangePage, RangeRead},
+};
+
+/// Error returned by a store request. The messages are intended for operators rather than clients.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum StoreError {
+    /// The request had no effect, and retrying it would fail in the same way.
+    #[error("{0}")]
+    Rejected(String),
+    /// The request had no effect because another session holds a lock on one of its rows. It can be retried.
+    #[error("{0}")]
+    Locked(String),
+    /// The outcome is unknown: the request may have been applied, or may still be applied later. It can be retried.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The request had no effect because it reached a database that doesn't have this node's last commit, or one that
+    /// has taken the place of the database that does. It can be retried.
+    #[error(
+        "this node's last commit is not visible, because the database was restored, has failed over, or sends reads \
+         to a standby"
+    )]
+    Stale,
+    /// The shard's fence belongs to a different owner.
+    #[error("write rejected because the shard has been fenced by another owner")]
+    Fenced,
+    /// The request had no effect because the database has a schema that cannot be migrated.
+    #[error(
+        "the database was created by Outpost 0.2, whose schema this version cannot read, and has not been changed. \
+         Start the old release of the application, and run `outpost entity export MODULE FILE` for each durable \
+         module. Then start this release with an empty database and data directory, and run `outpost entity import \
+         MODULE FILE`. See \"Upgrading from 0.2\" in docs/store.md"
+    )]
+    Obsolete,
+}
+
+impl StoreError {
+    /// Converts the error into one that a queue attributes to the store, rather than to the requests that it sent.
+    pub(crate) fn into_outage(self) -> Self {
+        Self::Unavailable(self.to_string())
+    }
+
+    pub fn timed_out(limit: Duration) -> Self {
+        Self::Unavailable(format!("store request timed out after {limit:?} (`store.timeout`)"))
+    }
+}
+
+/// A statement parameter or result column. In results, text is returned as `Bytes`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StoreValue {
+    Null,
+    Number(i64),
+    Text(String),
+    Bytes(Vec<u8>),
+}
+
+impl From<i64> for StoreValue {
+    fn from(number: i64) -> Self {
+        Self::Number(number)
+    }
+}
+
+impl From<Timestamp> for StoreValue {
+    fn from(time: Timestamp) -> Self {
+        Self::Number(sql_time(time))
+    }
+}
+
+impl From<&str> for StoreValue {
+    fn from(text: &str) -> Self {
+        Self::Text(text.to_owned())
+    }
+}
+
+impl From<&[u8]> for StoreValue {
+    fn from(bytes: &[u8]) -> Self {
+        Self::Bytes(bytes.to_vec())
+    }
+}
+
+/// Converts a timestamp to its stored form: signed milliseconds since the Unix epoch.
+pub fn sql_time(time: Timestamp) -> i64 {
+    i64::try_from(time.0).unwrap_or(i64::MAX)
+}
+
+/// A result row whose columns are consumed from left to right. Column types are fixed by the schema.
+#[derive(Debug)]
+pub struct Columns(std::vec::IntoIter<StoreValue>);
+
+impl Columns {
+    pub fn new(values: Vec<StoreValue>) -> Self {
+        Self(values.into_iter())
+    }
+
+    /// Returns the next column as an integer, or 0 if it is `NULL`.
+    pub fn number(&mut self) -> i64 {
+        if let Some(StoreValue::Number(number)) = self.0.next() { number } else { 0 }
+    }
+
+    pub fn time(&mut self) -> Timestamp {
+        Timestamp(self.number().cast_unsigned())
+    }
+
+    pub fn bytes(&mut self) -> Vec<u8> {
+        if let Some(StoreValue::Bytes(bytes)) = self.0.next() { bytes } else { Vec::new() }
+    }
+
+    pub fn text(&mut self) -> String {
+        String::from_utf8_lossy(&self.bytes()).into_owned()
+    }
+}
+
+/// A request to load an entity or, if `call` is set, the cached response to that call.
+#[derive(Debug, Clone)]
+pub struct EntityLookup {
+    pub fencing_token: Arc<FencingToken>,
+    pub key: Key,
+    pub call: Option<CallDigest>,
+}
+
+/// The result of an [`EntityLookup`].
+#[derive(Debug, Default)]
+pub struct LookupResult {
+    pub row: Option<Row>,
+    pub response: Option<StoredResponse>,
+}
+
+/// A statement and its parameters, which it refers to as `$1`, `$2` and so on.
+#[derive(Debug)]
+pub struct Statement {
+    pub sql: &'static str,
+    pub values: Vec<StoreValue>,
+    /// The node's last commit, or `None` if it hasn't verified the store.
+    pub after: Option<Arc<CommitMarker>>,
+    pub kind: StatementKind,
+}
+
+/// The purpose of a statement, which determines the connection that it uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StatementKind {
+    /// The statement may have to wait behind scans.
+    Background,
+    /// Shard activations depend on the statement.
+    Activation,
+    /// The statement accesses the cluster record, so the node's store lease depends on it.
+    ClusterRecord,
+}
+
+/// A database backend for the store.
+///
+/// Each method runs as a single transaction and never holds a lock across a network round trip. Dropping a future does
+/// not cancel a request that has already been sent.
+///
+/// A request that includes a [`CommitMarker`] fails with [`StoreError::Stale`] unless it runs in the marker's instance
+/// of the store and sees the marker's batch.
+#[async_trait::async_trait]
+pub trait StoreEngine: fmt::Debug + Send + Sync {
+    fn dialect(&self) -> Dialect;
+
+    /// Returns `true` if the engine enforces `store.timeout` itself, separately for each step of a request.
+    fn has_own_timeouts(&self) -> bool {
+        false
+    }
+
+    /// Asks the engine to check, in the background, whether another server has taken over from its current one.
+    fn search_for_primary(&self) {}
+
+    /// Tells the engine how many nodes use its database, so that they can share the work of watching for a failover.
+    fn set_cluster_size(&self, _nodes: u32) {}
+
+    /// Checkpoints as much of SQLite's write-ahead log as is possible without waiting for other connections.
+    ///
+    /// Returns the size of the log in bytes if part of it remains, or 0 otherwise.
+    async fn checkpoint_log(&self) -> Result<u64, StoreError> {
+        Ok(0)
+    }
+
+    /// Returns the number of migrations that have been applied, which is 0 for an empty database.
+    ///
+    /// Fails with [`StoreError::Obsolete`] if `outpost_store` has no `schema_version` column.
+    async fn schema_version(&self) -> Result<i64, StoreError>;
+
+    /// Executes a migration script.
+    async fn migrate(&self, script: String) -> Result<(), StoreError>;
+
+    /// Returns the identity of the store, without writing to it.
+    async fn identity(&self) -> Result<StoreIdentity, StoreError>;
+
+    /// Returns the identity of the store and the position of the writer's last batch, adding the writer if it is new.
+    ///
+    /// This only succeeds on a database that is able to commit.
+    async fn register(&self, writer: String) -> Result<(StoreIdentity, BatchPosition), StoreError>;
+
+    /// Executes statements that raise fences, and returns the index of a new block of outbox sequence numbers.
+    async fn raise(&self, after: Arc<CommitMarker>, statements: String) -> Result<i64, StoreError>;
+
+    /// Executes write statements on the connection for `kind`.
+    async fn execute(
+        &self,
+        after: Arc<CommitMarker>,
+        statements: String,
+        kind: StatementKind,
+    ) -> Result<(), StoreError>;
+
+    /// Executes a read-only statement and returns its rows.
+    async fn query(&self, statement: Statement) -> Result<Vec<Columns>, StoreError>;
+
+    /// Executes a write statement and returns the number of affected rows.
+    async fn update(&self, statement: Statement) -> Result<u64, StoreError>;
+
+    /// Commits a batch. Fails with [`StoreError::Stale`] if a later batch has been committed already.
+    async fn commit(&self, batch: Arc<WriteBatch>) -> Result<CommitResult, StoreError>;
+
+    /// Performs a group of lookups in the same snapshot.
+    async fn load(&self, after: Arc<CommitMarker>, lookups: Vec<EntityLookup>)
+    -> Result<Vec<LookupResult>, StoreError>;
+
+    /// Performs a group of range reads. Each read may use its own snapshot.
+    async fn read(&self, after: Arc<CommitMarker>, reads: Vec<RangeRead>) -> Result<Vec<RangePage>, StoreError>;
+}
+
+/// Statement that allocates a block of outbox sequence numbers.
+pub const ALLOCATE_BLOCK: &str = "UPDATE outpost_activations SET last_block = last_block + 1 RETURNING last_block";

@@ -1,0 +1,115 @@
+//! Queries that read the state of a module's indexes.
+
+use outpost_proto::shard::{HashRange, Key};
+
+use crate::{
+    database::StoreDatabase,
+    engine::StoreError,
+    index_stamps::{IndexStamp, KEY_INDEX, StoredStamps},
+    range_read::prefix_end,
+};
+
+/// The state of an index across all shards.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct IndexProgress {
+    pub name: String,
+    pub definition: String,
+    pub is_ready: bool,
+    /// Whether at least one shard is still writing its entries.
+    pub is_building: bool,
+    /// Number of key hashes in which the index is complete.
+    pub built_hashes: u32,
+    /// Number of key hashes whose last owner declared the index.
+    pub maintained_hashes: u32,
+}
+
+impl IndexProgress {
+    /// Returns the share of the index that has been built, from 0 to 100.
+    pub fn percent(&self) -> u32 {
+        self.built_hashes * 100 / HashRange::ALL.size()
+    }
+
+    /// Explains why the index is not ready.
+    pub fn describe(&self) -> String {
+        if self.is_building {
+            format!("it is being built ({}% done)", self.percent())
+        } else if self.maintained_hashes == 0 {
+            "none of the module's shards has started with a version that declares it".to_owned()
+        } else if self.maintained_hashes < HashRange::ALL.size() {
+            format!("it is {}% built, and the other shards are not running a version that declares it", self.percent())
+        } else {
+            "its function has changed, and some shards have not been rebuilt with the new version yet".to_owned()
+        }
+    }
+}
+
+impl StoreDatabase {
+    /// Reads a module's stamps. This must only be called from the node store's task, which owns the connection.
+    pub(crate) async fn index_stamps(&self, module: &str) -> Result<StoredStamps, StoreError> {
+        // The first branch adds a row with an impossible name if the module has any entities.
+        const READ: &str = "SELECT '!', '', hash, hash, hash, '', '', '', hash \
+             FROM (SELECT hash FROM outpost_entities WHERE module = $1 LIMIT 1) AS entity \
+             UNION ALL SELECT name, definition, first_hash, last_hash, is_complete, verified_by, replaced, swept_by, \
+             next_hash FROM outpost_index_ranges WHERE module = $1";
+        let mut stored = StoredStamps::default();
+        for mut row in self.query_for_activation(READ, vec![module.into()]).await? {
+            let stamp = IndexStamp::read(&mut row);
+            if stamp.name == "!" {
+                stored.has_entities = true;
+            } else {
+                stored.stamps.push(stamp);
+            }
+        }
+        Ok(stored)
+    }
+
+    /// Returns the progress of every index that at least one of the module's shards has a stamp for.
+    pub async fn index_progress(&self, module: &str) -> Result<Vec<IndexProgress>, StoreError> {
+        const READ: &str = "SELECT name, definition, \
+                 (SELECT count(*) FROM outpost_indexes AS it \
+                  WHERE it.module = $1 AND it.name = ranges.name AND it.definition = ranges.definition), \
+                 min(is_complete), \
+                 CAST(sum(CASE WHEN is_complete = 1 OR next_hash > last_hash THEN last_hash + 1 - first_hash \
+                               WHEN next_hash > first_hash THEN next_hash - first_hash ELSE 0 END) AS BIGINT), \
+                 CAST(sum(last_hash + 1 - first_hash) AS BIGINT) \
+             FROM outpost_index_ranges AS ranges WHERE module = $1 GROUP BY name, definition";
+        let mut indexes = Vec::new();
+        for mut row in self.query(READ, vec![module.into()]).await? {
+            indexes.push(IndexProgress {
+                name: row.text(),
+                definition: row.text(),
+                is_ready: row.number() > 0,
+                is_building: row.number() == 0,
+                built_hashes: row.number() as u32,
+                maintained_hashes: row.number() as u32,
+            });
+        }
+        Ok(indexes)
+    }
+
+    /// Returns up to `limit` keys in the hash range that start with `prefix` and follow `after`.
+    ///
+    /// The key index must be complete in that range.
+    pub async fn keys_with_prefix(
+        &self,
+        module: &str,
+        range: HashRange,
+        prefix: &[u8],
+        after: Option<&Key>,
+        limit: usize,
+    ) -> Result<Vec<Key>, StoreError> {
+        const READ: &str = "SELECT key FROM outpost_index_entries WHERE module = $1 AND name = $2 AND entry >= $3 \
+                            AND entry < $4 AND hash BETWEEN $5 AND $6 ORDER BY entry LIMIT $7";
+        let from = after.map_or_else(|| prefix.to_vec(), |key| [key.as_bytes(), &[0]].concat());
+        let values = vec![
+            module.into(),
+            KEY_INDEX.into(),
+            from[..].into(),
+            prefix_end(prefix)[..].into(),
+            i64::from(range.first()).into(),
+            i64::from(range.last()).into(),
+            (limit as i64).into(),
+        ];
+        Ok(self.query(READ, values).await?.into_iter().map(|mut row| Key::new(&row.bytes())).collect())
+    }
+}

@@ -1,0 +1,110 @@
+//! Numbered schema migrations for the store.
+//!
+//! **Invariant (INV-18):** a migration only adds to the schema. Nodes that are already running keep working during and
+//! after it, and an older version of the application can start on a newer schema. In practice, this means:
+//!
+//! - Never change a migration that has been released.
+//! - Never drop or rename anything, and give new columns a default. Queries must name the columns that they insert,
+//!   because SQLite otherwise expects a value for each one.
+//! - To change what a function does, create another one whose name ends in the number of the new migration.
+//! - Don't take locks that block reads or writes of an existing table.
+//!
+//! The version is stored in `outpost_store.schema_version`. Outpost 0.2 counted its own migrations in a column called
+//! `format`, so its databases have no version that could be mistaken for one of ours.
+
+use crate::{
+    dialect::{CREATE_FENCE_TABLE, Dialect},
+    engine::StoreError,
+};
+
+/// One step of the schema, as a script for each engine.
+#[derive(Debug, Clone, Copy)]
+pub struct Migration {
+    /// SQLite statements, each of which ends with a semicolon.
+    pub sqlite: &'static str,
+    /// PL/pgSQL statements, each of which ends with a semicolon.
+    pub postgres: &'static str,
+}
+
+/// All migrations, in order. A store's schema version is the number of applied migrations.
+pub const MIGRATIONS: &[Migration] = &[Migration {
+    sqlite: include_str!("migrations/001-sqlite.sql"),
+    postgres: include_str!("migrations/001-postgres.sql"),
+}];
+
+/// Returns a script that applies the `migrations` that a store with version `from` lacks. An empty database has
+/// version 0.
+///
+/// The script must run as a single transaction. It may fail if another node has migrated the store in the meantime.
+pub fn script(dialect: Dialect, migrations: &[Migration], from: i64) -> String {
+    match dialect {
+        Dialect::Sqlite => sqlite_script(migrations, from),
+        Dialect::Postgres => postgres_script(migrations),
+    }
+}
+
+fn sqlite_script(migrations: &[Migration], from: i64) -> String {
+    let mut script = String::new();
+    for migration in &migrations[from as usize..] {
+        script += migration.sqlite;
+        script.push('\n');
+    }
+    let to = migrations.len();
+    if from == 0 {
+        let id = rand::random::<u128>();
+        script += &format!("{CREATE_FENCE_TABLE};\n");
+        script + &format!("INSERT INTO outpost_store (id, schema_version) VALUES ('{id:032x}', {to})")
+    } else {
+        // If the version has changed, this yields NULL, which the column rejects.
+        script + &format!("UPDATE outpost_store SET schema_version = CASE schema_version WHEN {from} THEN {to} END")
+    }
+}
+
+/// Returns a script that applies the `migrations` that a PostgreSQL database lacks, and does nothing if there are none.
+///
+/// The script must run as a single transaction. Several sessions can run it concurrently.
+#[must_use]
+pub fn postgres_script(migrations: &[Migration]) -> String {
+    let mut script = String::from(include_str!("migrations/prelude-postgres.sql"));
+    script += &format!(
+        "\nDO $$ BEGIN\n\
+         IF EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass('outpost_store') AND attname = 'format') THEN\n\
+         RAISE $message${}$message$;\n\
+         END IF; END $$;\n",
+        StoreError::Obsolete
+    );
+    for (version, Migration { postgres, .. }) in (1..).zip(migrations) {
+        let condition = match version {
+            1 => "to_regclass('outpost_store') IS NULL".to_owned(),
+            _ => format!("(SELECT schema_version FROM outpost_store) < {version}"),
+        };
+        script += &format!("\nDO $migration_{version}$ BEGIN IF {condition} THEN\n\n{postgres}\n");
+        if version == 1 {
+            script += &format!("{};\n", Dialect::Postgres.table().replacen("SELECT", "PERFORM", 1));
+            script += "INSERT INTO outpost_store VALUES (replace(gen_random_uuid()::text, '-', ''), 1);\n";
+        } else {
+            script += &format!("UPDATE outpost_store SET schema_version = {version};\n");
+        }
+        script += &format!("END IF; END $migration_{version}$;\n");
+    }
+    script
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn later_migrations_are_additive_and_their_functions_are_versioned() {
+        for (version, Migration { sqlite, postgres }) in (1..).zip(MIGRATIONS).skip(1) {
+            for line in sqlite.lines().chain(postgres.lines()).filter(|line| !line.trim_start().starts_with("--")) {
+                for keyword in ["DROP ", "RENAME ", "OR REPLACE", "ALTER COLUMN"] {
+                    assert!(!line.contains(keyword), "migration {version} is not additive: {line}");
+                }
+                if let Some(signature) = line.strip_prefix("CREATE FUNCTION ") {
+                    assert!(signature.contains(&format!("_{version}(")), "function is not versioned: {line}");
+                }
+            }
+        }
+    }
+}
