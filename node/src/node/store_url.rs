@@ -1,6 +1,8 @@
 //! Parses `store.url` and selects the storage engine.
 
-use std::{io, path::PathBuf, sync::Arc};
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+use std::sync::Arc;
+use std::{io, path::PathBuf};
 
 use outpost_core::config::Settings;
 use outpost_store::database::StoreLocation;
