@@ -134,7 +134,7 @@ impl Module {
     /// entity's size is estimated as a fixed overhead plus its serialized length, and is updated within a second of
     /// each change.
     ///
-    /// What happens when the limit is reached depends on whether the module is durable:
+    /// Durable and in-memory modules behave differently at the limit:
     ///
     /// - In a non-durable module, calls for new keys fail with `RESOURCE_EXHAUSTED`.
     /// - In a durable module, every shard that uses more than an equal share of the limit evicts its least recently

@@ -57,7 +57,10 @@ impl ResponseLog {
         let ObservedResponse { module, epoch, from, .. } = response;
         let Some(from) = from else {
             // The ledger's response contains the epoch at which it was produced.
-            let epoch = said.as_ref().filter(|_| module == crate::state::LEDGER).map_or(epoch, |said| said.epoch);
+            let epoch = match &said {
+                Some(said) if module == crate::state::LEDGER => said.epoch,
+                _ => epoch,
+            };
             let by = self.taken_from(module, epoch, node)?;
             return Some(format!(
                 "{node} sent the response to {call} from `{module}` at epoch {epoch} after the failover at epoch {by}"
