@@ -35,6 +35,9 @@ pub struct Assignment {
     /// is serving the module.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub returning_from: Option<String>,
+    /// Epoch of the most recent move to an external service, or 0 if there was none.
+    #[serde(default)]
+    pub last_external: Epoch,
     /// Where the last active owner kept the module's state. During a rollout, the next owner may use a different
     /// location.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -248,6 +251,7 @@ impl Assignment {
             chosen: false,
             lost: None,
             returning_from: None,
+            last_external: Epoch::default(),
             sole_host: None,
             state_location: None,
         }
@@ -281,6 +285,13 @@ impl Assignment {
             Hosting::External { address, .. } => address.as_ref(),
             _ => self.returning_from.as_ref(),
         }
+    }
+
+    /// Returns the first epoch since which the module has been in the cluster, or `None` if its calls go to an external
+    /// service.
+    pub fn internal_since(&self) -> Option<Epoch> {
+        let is_external = matches!(self.hosting, Hosting::External { .. }) || self.returning_from.is_some();
+        if is_external { None } else { Some(self.last_external.next()) }
     }
 
     /// Returns `true` if an operator selected the module's node or, during a move, the target node.

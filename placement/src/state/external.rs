@@ -26,6 +26,7 @@ impl AssignmentEdit<'_> {
             self.record_memory_loss(&owner.node, &mut text);
         }
         self.assignment.epoch = self.state.next_epoch(&self.assignment);
+        self.assignment.last_external = self.assignment.epoch;
         self.assignment.hosting = Hosting::External { address: address.cloned(), returns_to: None };
         self.assignment.returning_from = None;
         Ok(EventDraft::new("moved-out", text))

@@ -104,12 +104,10 @@ impl KeyedOrderSaga for Orders {
         }
         match reply.outcome {
             Outcome::Done(response) => self.ship(entry, response),
-            Outcome::Failed(error) if matches!(error.code(), Code::FailedPrecondition | Code::InvalidArgument) => {
-                self.release_and_cancel(entry, reason(&error))
-            }
+            Outcome::Failed(error) => self.release_and_cancel(entry, reason(&error)),
             // An external provider may have charged the card, or an attempt may still be on its way. The refund covers
             // both cases, because `payment` rejects a charge that arrives after its refund.
-            Outcome::Failed(error) | Outcome::Unknown(error) => self.refund_and_cancel(entry, reason(&error)),
+            Outcome::Unknown(error) => self.refund_and_cancel(entry, reason(&error)),
         }
     }
 

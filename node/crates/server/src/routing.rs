@@ -182,6 +182,7 @@ impl RouteUpdater {
         if let Some(assignment) = assignment {
             module.shard.set_epoch(assignment.epoch);
             module.shard.fence_off(assignment.fence);
+            module.shard.set_internal_since(assignment.internal_since());
         }
         let contract = self.externals.contract(name);
         let own = if contract.is_some_and(|contract| contract.lacks_code) { LocalState::NoCode } else { module.own };

@@ -14,7 +14,7 @@
 //! the commit of an attempt that is still running, find no entry and have no effect.
 
 use bytes::Bytes;
-use outpost_proto::{delivery::Attempts, id::Timestamp, v1::Reply};
+use outpost_proto::{delivery::Attempts, id::{Epoch, Timestamp}, v1::Reply};
 use prost::Message as _;
 
 use crate::envelope::Envelope;
@@ -117,10 +117,11 @@ pub struct OutboxEntry {
     pub attempts: Vec<u8>,
     /// Whether the entry is a dead letter that requires operator action.
     pub is_dead_letter: bool,
-    /// Whether the call has a reply method, and its receiver can only commit a change by ending the call.
+    /// If the call has a reply method, and its receiver can only commit a change by ending the call: the epoch since
+    /// which the receiver had been in the cluster when the call was sent.
     ///
     /// This is stored with the call, because the version that ends it may no longer know the receiving method.
-    pub is_transactional: bool,
+    pub transactional_since: Option<Epoch>,
     /// Time before which the call is not attempted.
     pub not_before: Option<Timestamp>,
     /// The module that the call is made on behalf of. Empty if that is the module that stores it.
@@ -155,7 +156,7 @@ impl OutboxEntry {
     pub fn request_column(&self) -> Bytes {
         let envelope = Envelope {
             reply_to: self.id.reply_to.clone(),
-            is_transactional: self.is_transactional,
+            transactional_since: self.transactional_since.map(|epoch| epoch.0),
             request: Some(self.request.clone()),
             not_before_ms: self.not_before.map(|time| time.0),
             sender: self.sender.clone(),
@@ -166,14 +167,14 @@ impl OutboxEntry {
 
     /// Fills in the fields that are stored in the `request` column.
     pub(crate) fn with_request_column(mut self, column: Bytes) -> Self {
-        let Envelope { reply_to, is_transactional, request, not_before_ms, sender, reply } = Envelope::read(column);
+        let Envelope { reply_to, transactional_since, request, not_before_ms, sender, reply } = Envelope::read(column);
         if reply.is_none() {
             self.id.reply_to = reply_to;
         }
         let not_before = not_before_ms.map(Timestamp);
         Self {
             request: request.unwrap_or_default(),
-            is_transactional,
+            transactional_since: transactional_since.map(Epoch),
             not_before,
             sender,
             reply: reply.map(Box::new),

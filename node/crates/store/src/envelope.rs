@@ -2,8 +2,6 @@
 //!
 //! Most entries store only their request. An entry with more to store wraps the request in an [`Envelope`], whose field
 //! numbers are reserved by protobuf, so that the first bytes of the column tell the two apart.
-//!
-//! The reply method and the delay have no columns of their own, because adding a column would lock the table.
 
 use bytes::Bytes;
 use outpost_proto::v1::Reply;
@@ -20,8 +18,8 @@ pub(crate) struct Envelope {
     #[prost(string, tag = "19994")]
     pub(crate) reply_to: String,
     /// Only set for calls that have a reply method.
-    #[prost(bool, tag = "19995")]
-    pub(crate) is_transactional: bool,
+    #[prost(uint64, optional, tag = "19995")]
+    pub(crate) transactional_since: Option<u64>,
     #[prost(bytes = "bytes", optional, tag = "19996")]
     pub(crate) request: Option<Bytes>,
     #[prost(uint64, optional, tag = "19997")]

@@ -10,7 +10,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use outpost_core::util::Opaque;
-use outpost_proto::id::ModuleName;
+use outpost_proto::id::{Epoch, ModuleName};
 use tonic::{Status, body::Body};
 
 use super::{
@@ -118,6 +118,16 @@ impl Channel {
         let Ok(slot) = self.table.find(path) else { return true };
         let methods = &slot.service.deliveries;
         !methods.contains(path) && !methods.paths().is_empty()
+    }
+
+    /// Returns the first epoch since which the method's module has been in the cluster, or `None` if it is external.
+    ///
+    /// # Errors
+    /// Returns an error if the program doesn't have the method's service.
+    #[doc(hidden)]
+    pub fn internal_since(&self, path: &str) -> Result<Option<Epoch>, CallError> {
+        // Only an unsharded module can be external, so all shards have the same history.
+        Ok(self.table.find(path)?.shard_of(0).shard().internal_since())
     }
 
     /// Sends a delivery attempt. If the method panics, the status includes the panic message.

@@ -9,6 +9,7 @@ use std::{
 };
 
 use outpost_core::machine::probes::{self, SafetyRule};
+use outpost_placement::Assignment;
 use outpost_proto::{
     id::{Epoch, ModuleName, NodeId},
     shard::HashRange,
@@ -47,6 +48,8 @@ pub struct Shard {
     epoch: AtomicU64,
     /// Epoch of the most recent failover. Responses from earlier epochs are discarded (see `Assignment::fence`).
     fence: AtomicU64,
+    /// See `Assignment::internal_since`.
+    internal_since: Mutex<Option<Epoch>>,
     hint: Mutex<Option<(LocationHint, Instant)>>,
     pub panics: AtomicU64,
     usage: Mutex<ShardUsage>,
@@ -101,6 +104,7 @@ impl Shard {
             range,
             epoch: AtomicU64::new(0),
             fence: AtomicU64::new(0),
+            internal_since: Mutex::new(Assignment::unplaced().internal_since()),
             hint: Mutex::default(),
             panics: AtomicU64::new(0),
             usage: Mutex::default(),
@@ -139,6 +143,16 @@ impl Shard {
     /// Returns the epoch of the shard's assignment, or `None` if it is not known yet.
     pub(crate) fn known_epoch(&self) -> Option<Epoch> {
         Some(self.epoch()).filter(|epoch| *epoch > Epoch::default())
+    }
+
+    /// Records since when the shard has been in the cluster. This must be called before the assignment is applied to the
+    /// shard's slots.
+    pub fn set_internal_since(&self, epoch: Option<Epoch>) {
+        *self.internal_since.lock() = epoch;
+    }
+
+    pub(crate) fn internal_since(&self) -> Option<Epoch> {
+        *self.internal_since.lock()
     }
 
     /// Describes this shard as the destination of a call, for use by interceptors and traces.

@@ -260,6 +260,8 @@ impl Dispatcher {
             let stream = self.routes.stream(key, &call, schedule.deadline);
             let Call { method, request, trace, options, .. } = call;
             let is_transactional = options.reply_to.is_some() && self.routes.transactional.contains(&method);
+            let transactional_since =
+                if is_transactional { self.channel.internal_since(&method).unwrap_or_default() } else { None };
             let id = EntryId {
                 module: self.module().to_owned(),
                 hash: hash.into(),
@@ -276,7 +278,7 @@ impl Dispatcher {
                 sent_at,
                 request,
                 trace,
-                is_transactional,
+                transactional_since,
                 not_before: schedule.not_before,
                 sender: options.sender,
                 ..OutboxEntry::default()

@@ -152,3 +152,42 @@ async fn call_that_was_running_during_a_crash_is_not_reported_as_failed() {
     let expected = ["durable failed: FailedPrecondition", "plain unknown: FailedPrecondition"];
     assert_eq!(steps.wait_for_outcomes("ada", 2).await, expected);
 }
+
+/// An external service doesn't commit with the outbox entry, so its failed attempts may have had an effect.
+#[tokio::test]
+async fn call_that_an_external_service_attempted_is_not_reported_as_failed() {
+    const UNSHARDED: Register = |it| {
+        let ledger = outpost::testing::clear_entity_defaults(it).state(StateClass::Durable);
+        ledger.queue(Queue::new(LedgerCall::apply).backoff(DAY, DAY))
+    };
+    let engine = Engine::sqlite();
+    let steps = Steps::start(engine.nodes(1), Program { ledger: UNSHARDED, ..Program::PLAIN }).await;
+    let (_server, address) = external_ledger(&steps.rig);
+    let send = async |id: &str, time: Duration| {
+        steps.rig.fail(id, 1, outage());
+        steps.send("ada", [replied(LedgerCall::apply(&task(id)).within(time))]).await;
+    };
+
+    steps.cluster.pause(APPLY).await;
+    send("before-move", HOUR).await;
+    send("outlives-move", 3 * HOUR).await;
+    let placement = format!("[module.ledger]\nkind = 'external'\naddress = '{address}'\ndiscard_state = true");
+    steps.cluster.apply(&placement).await;
+    steps.cluster.resume(APPLY).await;
+    send("while-external", 3 * HOUR).await;
+    steps.rig.attempted("", 3).await;
+    steps.cluster.advance(2 * HOUR).await;
+    assert_eq!(steps.wait_for_outcomes("ada", 1).await, ["before-move unknown: DeadlineExceeded"]);
+
+    steps.cluster.move_module("ledger", "n1").await;
+    send("after-return", HOUR).await;
+    steps.rig.attempted("after-return", 1).await;
+    steps.cluster.advance(2 * HOUR).await;
+    let expected = [
+        "after-return failed: DeadlineExceeded",
+        "before-move unknown: DeadlineExceeded",
+        "outlives-move unknown: DeadlineExceeded",
+        "while-external unknown: DeadlineExceeded",
+    ];
+    assert_eq!(steps.wait_for_outcomes("ada", 4).await, expected);
+}

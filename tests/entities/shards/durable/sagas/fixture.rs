@@ -16,8 +16,14 @@ use outpost_proto::admin::v1::{Backlog, MethodBacklog, TreeRequest};
 use outpost_testkit::{Setup, TestCluster, until};
 use outpost_tests::keyed::Latch;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
-use tonic::{Request, Response, Status};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep},
+};
+use tonic::{
+    Request, Response, Status,
+    transport::{self, Server, server::TcpIncoming},
+};
 
 #[allow(
     clippy::allow_attributes_without_reason,
@@ -34,7 +40,7 @@ mod v1 {
 use v1::{
     CacheHandle, Json, LedgerHandle, ProviderHandle,
     cache_server::KeyedCache,
-    ledger_server::KeyedLedger,
+    ledger_server::{KeyedLedger, Ledger, LedgerServer},
     numbered_server::KeyedNumbered,
     provider_server::{Provider, ProviderServer},
     sender_server::KeyedSender,
@@ -369,6 +375,26 @@ impl Provider for Receiver {
     async fn notify(&self, request: Request<Task>) -> Result<Response<Receipt>, Status> {
         self.0.run(NOTIFY, request.get_ref(), None).await.map(Response::new)
     }
+}
+
+#[tonic::async_trait]
+impl Ledger for Receiver {
+    async fn apply(&self, request: Request<Task>) -> Result<Response<Receipt>, Status> {
+        self.0.run(APPLY, request.get_ref(), None).await.map(Response::new)
+    }
+
+    async fn get(&self, _: Request<Task>) -> Result<Response<Json>, Status> {
+        Err(Status::unimplemented("the external ledger keeps no accounts"))
+    }
+}
+
+/// Serves the ledger from outside the cluster until the returned set is dropped. Also returns the server's address.
+pub(super) fn external_ledger(rig: &Arc<Rig>) -> (JoinSet<Result<(), transport::Error>>, String) {
+    let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = format!("http://{}", incoming.local_addr().unwrap());
+    let mut server = JoinSet::new();
+    server.spawn(Server::builder().serve_with_incoming(LedgerServer::new(Receiver(Arc::clone(rig))), incoming));
+    (server, address)
 }
 
 /// The parts of the application that a test can change.

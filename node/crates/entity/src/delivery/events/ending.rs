@@ -16,10 +16,22 @@ use super::Dispatcher;
 use crate::delivery::reply::Outcome;
 
 impl Dispatcher {
+    /// Returns `true` if no attempt at a call can take effect once its entry has ended (INV-26).
+    ///
+    /// A durable entity can only commit while the entry exists. An external service that has taken the entity's place
+    /// at any time since the call was sent knows nothing about the entry.
+    fn is_transactional(&self, entry: &OutboxEntry) -> bool {
+        let Some(since) = entry.transactional_since else { return false };
+        match self.channel.internal_since(&entry.id.method) {
+            Ok(current) => current == Some(since),
+            // This version has removed the receiver.
+            Err(_) => true,
+        }
+    }
+
     /// Returns the outcome of a call that ends with `status`, after the earlier attempts in `history`.
     pub(super) fn failure(&self, entry: &OutboxEntry, history: &Attempts, status: Status) -> Outcome<Bytes> {
-        // The receiver can only commit while the entry exists, so the report rules out any effect (INV-26).
-        if entry.is_transactional {
+        if self.is_transactional(entry) {
             return Outcome::Failed(status);
         }
         let has_run = history.count > 0 || history.crashes > 0 || history.deferred_since_ms.is_some();
@@ -56,7 +68,7 @@ impl Dispatcher {
             let ended = self.end_in_store(calls, |call| {
                 let status = Status::cancelled("the call was discarded by an operator");
                 // Unlike a deadline, this doesn't prevent an attempt from starting right now.
-                if call.is_transactional { Outcome::Failed(status) } else { Outcome::Unknown(status) }
+                if self.is_transactional(call) { Outcome::Failed(status) } else { Outcome::Unknown(status) }
             });
             ended.await?;
         }
