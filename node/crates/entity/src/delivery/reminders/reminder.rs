@@ -299,6 +299,22 @@ mod tests {
     }
 
     #[test]
+    fn cron_reminder_first_fires_at_its_start_time() {
+        const HOUR_MS: u64 = 3_600_000;
+        let first_due = |call: Call| {
+            let hourly = call.cron(&Cron::new("0 * * * *", "UTC").unwrap());
+            let mut saved = hourly.into_saved("report", &Key::new("ada")).unwrap();
+            saved.resolve_delay(|| Timestamp(100));
+            saved.due_ms
+        };
+        let call = || Call::new("/a.B/C", Some("ada"), &());
+        assert_eq!(first_due(call()), HOUR_MS);
+        assert_eq!(first_due(call().after(Duration::ZERO)), 101);
+        assert_eq!(first_due(call().after(Duration::from_secs(7200))), 2 * HOUR_MS + 100);
+        assert_eq!(first_due(call().at(std::time::UNIX_EPOCH + Duration::from_secs(5))), 5000);
+    }
+
+    #[test]
     fn longest_attempt_id_is_a_valid_call_id() {
         let reminder = SavedReminder { id: u64::MAX, due_ms: 1 << 52, ..SavedReminder::default() };
         let id = format!("{}~{:x}", reminder.firing(), u64::MAX >> 4);
