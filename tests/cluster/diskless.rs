@@ -10,6 +10,7 @@ use outpost_proto::admin::v1::{
 };
 use outpost_testkit::until;
 use outpost_tests::{
+    authority::{OTHER_SECRET, SECRET},
     network::Network,
     postgres::Postgres,
     processes::{module, owner},
@@ -18,9 +19,8 @@ use outpost_tests::{
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-use deployment::{Deployment, SECRET};
+use deployment::Deployment;
 
-const OTHER_SECRET: &str = "c81e4b07d9a3f6520b7e8d14a6c9f350";
 const LEASE_DURATION: &str = "OUTPOST_CLUSTER__LEASE_DURATION";
 /// The line that a node logs if it has to wait before it can join or found a cluster.
 const WAITING: &str = "waiting for a heartbeat";

@@ -16,7 +16,7 @@ use outpost_identity::{Role, secret::ClusterSecret};
 use outpost_proto::admin::v1::{Cluster, WatchRequest, admin_client::AdminClient};
 use outpost_testkit::{until, within};
 use outpost_tests::{
-    authority::{connection, wall},
+    authority::{SECRET, connection, wall},
     keyed::v1::{Step, counter_client::CounterClient},
     ports,
     processes::{all_served, connect_lazily, ready_nodes},
@@ -31,8 +31,6 @@ use tokio::{
     time::sleep,
 };
 use tonic::{Status, transport::Channel};
-
-pub(super) const SECRET: &str = "5f0c9a7e41d2b8366e1a90c4f7d35b28";
 
 /// A set of identical processes. Each is identified by a number that is never reused.
 pub(super) struct Deployment {
