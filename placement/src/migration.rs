@@ -32,6 +32,7 @@ use std::{
     time::Duration,
 };
 
+use indexmap::IndexMap;
 use outpost_proto::id::{Epoch, Incarnation, ModuleName};
 
 use crate::{
@@ -81,8 +82,8 @@ pub struct MigrationCore {
     instances: BTreeMap<ModuleName, Instance>,
     /// Assignment version of each module's pending proposal. The driver retries proposals on its own, so we avoid
     /// proposing twice for the same version.
-    pending_proposals: BTreeMap<ModuleName, AssignmentVersion>,
-    failures: BTreeMap<ModuleName, u32>,
+    pending_proposals: IndexMap<ModuleName, AssignmentVersion>,
+    failures: IndexMap<ModuleName, u32>,
     next: InstanceId,
     /// Log index at which all modules were last reconciled.
     reconciled_index: u64,
@@ -243,8 +244,8 @@ impl MigrationCore {
             handover_timeout,
             lease: None,
             instances: BTreeMap::new(),
-            pending_proposals: BTreeMap::new(),
-            failures: BTreeMap::new(),
+            pending_proposals: IndexMap::new(),
+            failures: IndexMap::new(),
             next: 0,
             reconciled_index: 0,
             assigned: Vec::new(),
@@ -348,7 +349,7 @@ impl MigrationCore {
                 }
             }
             MoveEvent::ProposalDone { module } => {
-                self.pending_proposals.remove(&module);
+                self.pending_proposals.swap_remove(&module);
             }
             MoveEvent::Lease { term } => {
                 // Gates are opened for a specific lease term, so they must be closed even if a new term starts without
@@ -377,7 +378,7 @@ impl MigrationCore {
                 && let Some(instance) = self.instance(module, *id)
             {
                 instance.needs_confirmation = false;
-                self.failures.remove(module);
+                self.failures.swap_remove(module);
             }
         }
         commands

@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use indexmap::IndexSet;
 use serde::{Deserialize, Serialize};
 
 /// The schema of a module's state, inferred from its `Deserialize` implementation.
@@ -153,7 +154,7 @@ impl StateSchema {
             subject,
             old: self,
             new: next,
-            seen: BTreeSet::new(),
+            seen: IndexSet::new(),
             found: Vec::new(),
             renames: Vec::new(),
         };
@@ -184,7 +185,7 @@ struct SchemaComparison<'a> {
     new: &'a StateSchema,
     /// Pairs of definitions that have already been compared, and whether they were inside a list. This stops the
     /// recursion for self-referential types.
-    seen: BTreeSet<(usize, usize, bool)>,
+    seen: IndexSet<(usize, usize, bool)>,
     found: Vec<String>,
     renames: Vec<String>,
 }

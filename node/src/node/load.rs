@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use indexmap::IndexMap;
 use outpost_cluster::Membership;
 use outpost_proto::id::ModuleName;
 use outpost_server::NodeInfo;
@@ -23,7 +24,7 @@ struct ShardLoadAverage {
 
 /// Publishes each shard's average call rate and memory usage over gossip. Never returns.
 pub(super) async fn report(info: Arc<NodeInfo>, membership: Membership) {
-    let mut averages: BTreeMap<ModuleName, ShardLoadAverage> = BTreeMap::new();
+    let mut averages: IndexMap<ModuleName, ShardLoadAverage> = IndexMap::new();
     loop {
         let started = Instant::now();
         sleep(INTERVAL).await;

@@ -8,6 +8,7 @@ use std::{
     },
 };
 
+use indexmap::IndexMap;
 use outpost_call::{
     auth::callers::CallPolicy,
     call::{
@@ -262,7 +263,7 @@ fn contracts(
     info: &NodeInfo,
     reflection: &Reflection,
     settings: &Settings,
-) -> Result<BTreeMap<ModuleName, ExternalModuleSpec>, StartError> {
+) -> Result<IndexMap<ModuleName, ExternalModuleSpec>, StartError> {
     let contracts = info.modules.iter().zip(&app.modules).map(|(entry, module)| {
         let own = settings.external.get(&module.name);
         let mut described = reflection.descriptors_of(&entry.services);

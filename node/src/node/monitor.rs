@@ -10,6 +10,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
+use indexmap::IndexMap;
 use outpost_call::{
     call::table::ServiceTable,
     context::marks::{self, PollSite},
@@ -46,7 +47,7 @@ const POISON_CALL_REPORT_TTL: Duration = Duration::from_secs(60);
 
 /// The time and text of each module's latest poison call report. A call is suspected of being a poison call if two
 /// hosts were lost while running it.
-type PoisonCallReports = BTreeMap<ModuleName, (Instant, String)>;
+type PoisonCallReports = IndexMap<ModuleName, (Instant, String)>;
 
 /// Tracks a module's rejected calls on this node.
 #[derive(Default)]
@@ -92,7 +93,7 @@ pub(super) struct Monitor {
 impl Monitor {
     /// Runs the sampling loop. Never returns.
     pub(super) async fn run(self) {
-        let modules: BTreeMap<PollSite, &Arc<Supervisor>> =
+        let modules: IndexMap<PollSite, &Arc<Supervisor>> =
             self.info.supervisors().map(|it| (it.info.host.site, it)).collect();
         let mut stalls = StallDetector::new(self.settings.stall_threshold.get());
         let mut jobs = JoinSet::new();
@@ -100,7 +101,7 @@ impl Monitor {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let stuck_after = self.settings.stuck_threshold.get();
         let mut reported = false;
-        let mut have_run = BTreeMap::new();
+        let mut have_run = IndexMap::new();
         let mut suspects = PoisonCallReports::new();
         let mut lease = LeaseWatch::default();
         let mut rejections: Vec<RejectionTrackers> =
@@ -128,7 +129,7 @@ impl Monitor {
             holds.retain(|hold| hold.since >= horizon || !uses_shared_threads(&modules, hold.site));
             let started_at =
                 holds.iter().any(|hold| hold.since + 1 == sample && uses_shared_threads(&modules, hold.site));
-            let mut by_module: BTreeMap<PollSite, Vec<Stall>> = BTreeMap::new();
+            let mut by_module: IndexMap<PollSite, Vec<Stall>> = IndexMap::new();
             for stall in stalls.detect(sample, holds) {
                 by_module.entry(stall.site.module()).or_default().push(stall);
             }
@@ -239,13 +240,13 @@ impl Monitor {
     /// failed a state check. Poison calls, rejections and ejected hosts are reported for any module.
     fn publish<'a>(
         &'a self,
-        have_run: &mut BTreeMap<&'a str, &'a Supervisor>,
+        have_run: &mut IndexMap<&'a str, &'a Supervisor>,
         suspects: &PoisonCallReports,
         rejections: &mut [RejectionTrackers],
         now: Duration,
     ) {
         let hosting = self.info.hosting();
-        let mut hosted: BTreeMap<&str, Vec<&ModuleName>> = BTreeMap::new();
+        let mut hosted: IndexMap<&str, Vec<&ModuleName>> = IndexMap::new();
         for name in hosting.keys() {
             hosted.entry(name.module()).or_default().push(name);
         }
@@ -283,7 +284,7 @@ impl Monitor {
 }
 
 /// Returns `true` if `site` belongs to a module that runs on the shared worker threads.
-fn uses_shared_threads(modules: &BTreeMap<PollSite, &Arc<Supervisor>>, site: PollSite) -> bool {
+fn uses_shared_threads(modules: &IndexMap<PollSite, &Arc<Supervisor>>, site: PollSite) -> bool {
     modules[&site.module()].threads() == 0
 }
 

@@ -7,6 +7,7 @@ mod hook;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use indexmap::IndexMap;
 use outpost_cluster::{Membership, PoolLoad};
 use outpost_core::config::PoolSettings;
 use outpost_placement::Autoscaler;
@@ -29,7 +30,7 @@ pub(super) async fn scale(
 ) {
     let started = Instant::now();
     let mut states = view.log.state();
-    let mut pools: BTreeMap<ModuleName, (Autoscaler, ScalingHook)> = BTreeMap::new();
+    let mut pools: IndexMap<ModuleName, (Autoscaler, ScalingHook)> = IndexMap::new();
     while !pools.is_empty() || states.wait_for(|state| state.spec().1.pools().next().is_some()).await.is_ok() {
         sleep(INTERVAL).await;
         let state = Arc::clone(&states.borrow());

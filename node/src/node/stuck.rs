@@ -9,6 +9,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
+use indexmap::IndexMap;
 use outpost_call::supervision::Supervisor;
 use outpost_cluster::{Lifecycle, Members};
 use outpost_placement::{AssignmentChange, Command, Hosting, State, scheduler};
@@ -121,7 +122,7 @@ pub(super) fn handle_blocked_workers(view: &ClusterHandle, modules: &str, may_ab
 /// Returns `true` if the cluster can continue without this node, which requires another ready node and a quorum of live
 /// voters.
 fn cluster_can_continue(me: &NodeId, members: &Members, leadership: &Leadership) -> bool {
-    let others: BTreeMap<_, _> = members.iter().filter(|(node, member)| *node != me && member.alive).collect();
+    let others: IndexMap<_, _> = members.iter().filter(|(node, member)| *node != me && member.alive).collect();
     let serves = others.values().any(|member| member.lifecycle == Lifecycle::Ready);
     let votes = leadership.voters.values().filter(|node| others.contains_key(node)).count();
     serves && votes > leadership.voters.len() / 2

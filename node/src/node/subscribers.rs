@@ -1,10 +1,8 @@
 //! Matches a program's event publishers with their subscribers.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
+use indexmap::{IndexMap, IndexSet};
 use outpost_call::call::{
     channel::DeclaredCalls,
     shard::key_field::{KeyReader, ShardLookup},
@@ -67,15 +65,15 @@ pub(super) fn routes(module: &Module, app: &App, program: &Program, dialect: Opt
     if !sender.has_outbox() {
         return None;
     }
-    let mut subscribers: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut subscribers: IndexMap<String, Vec<String>> = IndexMap::new();
     for Subscriber { event, method, .. } in of(sender, app) {
         subscribers.entry(event).or_default().push(method);
     }
     let dispatcher = app.modules.iter().find(|module| module.delivers_for.as_ref() == Some(&sender.name));
-    let mut receivers = BTreeMap::new();
-    let mut keys = BTreeMap::new();
-    let mut transactional = BTreeSet::new();
-    let mut reply_fallbacks = BTreeMap::new();
+    let mut receivers = IndexMap::new();
+    let mut keys = IndexMap::new();
+    let mut transactional = IndexSet::new();
+    let mut reply_fallbacks = IndexMap::new();
     for module in &app.modules {
         for service in &module.services {
             receivers.insert(service.clone(), module.name.clone());

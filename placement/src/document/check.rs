@@ -1,7 +1,8 @@
 //! Validates a placement document against the modules and nodes that are currently in the cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use indexmap::IndexMap;
 use outpost_proto::id::{ModuleName, NodeId};
 
 use super::{Document, DocumentError, MAX_ERRORS, kinds, sort_and_truncate, suggestion};
@@ -22,7 +23,7 @@ const MAX_LISTED_NODES: usize = 10;
 /// Any ready node is considered a possible host, even if it is cordoned. A cordoned node keeps the modules that it
 /// already hosts, and a cordon should not prevent the same placement from being applied again.
 pub fn check(document: &Document, info: &SchedulingInfo<'_>) -> Vec<DocumentError> {
-    let mut check = Validator { document, info, errors: Vec::new(), default_errors: BTreeMap::new() };
+    let mut check = Validator { document, info, errors: Vec::new(), default_errors: IndexMap::new() };
     check.rules("default", None, &document.spec.default);
     // Searching for similar names is expensive, so stop once we have more errors than will be reported.
     for (module, rules) in &document.spec.modules {
@@ -31,7 +32,7 @@ pub fn check(document: &Document, info: &SchedulingInfo<'_>) -> Vec<DocumentErro
         }
         check.rules(&format!("module.{module}"), Some(module), rules);
     }
-    let effective: BTreeMap<&ModuleName, EffectiveRules> = info
+    let effective: IndexMap<&ModuleName, EffectiveRules> = info
         .declared
         .iter()
         .map(|(module, declared)| (module, document.spec.effective(module, declared, info.now)))
@@ -50,7 +51,7 @@ struct Validator<'a> {
     errors: Vec<DocumentError>,
     /// Errors caused by rules in the `[default]` section, keyed by rule. To avoid repeating an error for every module,
     /// only the first message and the number of affected modules are stored.
-    default_errors: BTreeMap<&'static str, (String, usize)>,
+    default_errors: IndexMap<&'static str, (String, usize)>,
 }
 
 impl Validator<'_> {
@@ -239,7 +240,7 @@ impl Validator<'_> {
     }
 
     /// Validates a module's effective rules, including those inherited from `[default]`.
-    fn effective(&mut self, module: &ModuleName, rules: &EffectiveRules, all: &BTreeMap<&ModuleName, EffectiveRules>) {
+    fn effective(&mut self, module: &ModuleName, rules: &EffectiveRules, all: &IndexMap<&ModuleName, EffectiveRules>) {
         let from = &rules.origins;
         if from.kept_exclusive && from.kind == RuleOrigin::Default {
             let problem = format!(
@@ -285,7 +286,7 @@ impl Validator<'_> {
         module: &ModuleName,
         rules: &EffectiveRules,
         pin: &Pin,
-        all: &BTreeMap<&ModuleName, EffectiveRules>,
+        all: &IndexMap<&ModuleName, EffectiveRules>,
     ) {
         let path = format!("module.{module}.pin");
         if let Some(missing) =
@@ -383,7 +384,7 @@ impl Validator<'_> {
         &mut self,
         module: &ModuleName,
         rules: &EffectiveRules,
-        all: &BTreeMap<&ModuleName, EffectiveRules>,
+        all: &IndexMap<&ModuleName, EffectiveRules>,
     ) {
         let hosts = |kind| match kind {
             HostingKind::Exclusive => Some(1),

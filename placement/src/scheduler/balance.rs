@@ -6,6 +6,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
+use indexmap::IndexMap;
 use outpost_proto::id::{ModuleName, NodeId};
 
 use super::{
@@ -21,7 +22,7 @@ const MIN_IMBALANCE: usize = 2;
 pub(crate) fn balance(context: &SchedulingContext<'_>, targets: &Targets<'_>, plan: &mut Plan) {
     let ready = context.info.nodes.iter().filter(|(_, node)| node.condition == NodeCondition::Ready && !node.cordoned);
     let mut load: BTreeMap<&NodeId, usize> = ready.map(|(node, _)| (node, targets.load(node))).collect();
-    let mut movable: BTreeMap<&NodeId, Vec<&ModuleName>> = BTreeMap::new();
+    let mut movable: IndexMap<&NodeId, Vec<&ModuleName>> = IndexMap::new();
     for module in context.rules.keys() {
         if let Some(owner) = movable_from(context, targets, module) {
             movable.entry(owner).or_default().push(module);
@@ -60,7 +61,7 @@ fn best<'m, 'n>(
     context: &SchedulingContext<'_>,
     targets: &Targets<'_>,
     load: &BTreeMap<&'n NodeId, usize>,
-    movable: &BTreeMap<&'n NodeId, Vec<&'m ModuleName>>,
+    movable: &IndexMap<&'n NodeId, Vec<&'m ModuleName>>,
     anti_affinity_moved: bool,
 ) -> Option<(&'m ModuleName, &'n NodeId, &'n NodeId)> {
     let mut nodes: Vec<(usize, &NodeId)> = load.iter().map(|(node, load)| (*load, *node)).collect();

@@ -5,6 +5,7 @@ use std::{
     fmt,
 };
 
+use indexmap::IndexMap;
 use outpost_proto::{
     id::{Incarnation, ModuleName, NodeId},
     keys::labels,
@@ -28,13 +29,13 @@ pub(crate) struct SchedulingContext<'a> {
     /// Effective rules of the modules that need no host because they are external or ready to become external.
     pub(crate) external: BTreeMap<&'a ModuleName, EffectiveRules>,
     /// Anti-affinity relation between modules, stored in both directions.
-    apart: BTreeMap<&'a ModuleName, BTreeSet<&'a ModuleName>>,
+    apart: IndexMap<&'a ModuleName, BTreeSet<&'a ModuleName>>,
     /// Modules that must be present on every host of the given module. Affinity between two exclusive modules is
     /// symmetric.
-    colocated: BTreeMap<&'a ModuleName, BTreeSet<&'a ModuleName>>,
-    locations: BTreeMap<&'a ModuleName, CurrentLocation<'a>>,
+    colocated: IndexMap<&'a ModuleName, BTreeSet<&'a ModuleName>>,
+    locations: IndexMap<&'a ModuleName, CurrentLocation<'a>>,
     /// Reverse affinity index, which maps each module to the modules that declare an affinity to it.
-    wanted: BTreeMap<&'a ModuleName, BTreeSet<&'a ModuleName>>,
+    wanted: IndexMap<&'a ModuleName, BTreeSet<&'a ModuleName>>,
 }
 
 /// The current location of a module, as seen by the scheduler.
@@ -117,7 +118,7 @@ impl<'a> SchedulingContext<'a> {
         let (external, rules): (BTreeMap<_, _>, BTreeMap<_, _>) = rules.into_iter().partition(|(module, rules)| {
             rules.kind == HostingKind::External || (rules.external.is_some() && needs_no_node(info, module))
         });
-        let mut apart: BTreeMap<&ModuleName, BTreeSet<&ModuleName>> = BTreeMap::new();
+        let mut apart: IndexMap<&ModuleName, BTreeSet<&ModuleName>> = IndexMap::new();
         for (module, effective) in rules.iter().chain(&sharded) {
             for other in &effective.apart {
                 // Look up the declared name to get a reference with lifetime `'a`. This also skips unknown modules.
@@ -126,8 +127,8 @@ impl<'a> SchedulingContext<'a> {
                 apart.entry(other).or_default().insert(module);
             }
         }
-        let mut colocated: BTreeMap<&ModuleName, BTreeSet<&ModuleName>> = BTreeMap::new();
-        let mut wanted: BTreeMap<&ModuleName, BTreeSet<&ModuleName>> = BTreeMap::new();
+        let mut colocated: IndexMap<&ModuleName, BTreeSet<&ModuleName>> = IndexMap::new();
+        let mut wanted: IndexMap<&ModuleName, BTreeSet<&ModuleName>> = IndexMap::new();
         let exclusive =
             |module: &ModuleName| rules.get(module).is_some_and(|rules| rules.kind == HostingKind::Exclusive);
         for (module, effective) in rules.iter().chain(&sharded) {
@@ -143,7 +144,7 @@ impl<'a> SchedulingContext<'a> {
                 }
             }
         }
-        let mut context = Self { info, rules, sharded, external, apart, colocated, wanted, locations: BTreeMap::new() };
+        let mut context = Self { info, rules, sharded, external, apart, colocated, wanted, locations: IndexMap::new() };
         // Locations are computed last because `locate` needs the rest of the context.
         context.locations =
             info.assignments.iter().map(|(module, assignment)| (module, context.locate(module, assignment))).collect();

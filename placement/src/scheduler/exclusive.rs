@@ -1,10 +1,8 @@
 //! Selects target nodes for exclusive modules. Modules that are linked by affinity rules are placed as a group.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::{cmp::Reverse, collections::BTreeSet};
 
+use indexmap::{IndexMap, IndexSet};
 use outpost_proto::id::{ModuleName, NodeId};
 
 use super::{
@@ -73,7 +71,7 @@ fn stays(context: &SchedulingContext<'_>, module: &ModuleName) -> bool {
 
 fn groups<'a>(context: &SchedulingContext<'a>) -> Vec<AffinityGroup<'a>> {
     let mut groups = Vec::new();
-    let mut seen = BTreeSet::new();
+    let mut seen = IndexSet::new();
     for module in context.rules.keys().filter(|module| context.exclusive(module) && !stays(context, module)) {
         // Collect every exclusive module that is transitively linked to this one by affinity.
         let mut members = Vec::new();
@@ -109,7 +107,7 @@ fn group<'a>(context: &SchedulingContext<'a>, members: Vec<&'a ModuleName>) -> A
 struct GroupSearch<'a, 's> {
     context: &'s SchedulingContext<'a>,
     groups: Vec<AffinityGroup<'a>>,
-    group_of: BTreeMap<&'a ModuleName, usize>,
+    group_of: IndexMap<&'a ModuleName, usize>,
     homes: Vec<Option<&'a NodeId>>,
     targets: &'s mut Targets<'a>,
     attempts: usize,

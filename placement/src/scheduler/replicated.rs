@@ -1,7 +1,8 @@
 //! Selects target nodes for replicated modules and pools.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use indexmap::IndexMap;
 use outpost_proto::id::{ModuleName, NodeId};
 
 use super::{
@@ -38,9 +39,9 @@ pub(crate) fn decide<'a>(context: &SchedulingContext<'a>, targets: &mut Targets<
 ///
 /// Placing modules in order of increasing height ensures that a module is placed after the modules that it must be
 /// colocated with. Heights are capped at `MAX_HEIGHT` so that cycles terminate.
-fn heights<'a>(context: &SchedulingContext<'a>) -> BTreeMap<&'a ModuleName, usize> {
+fn heights<'a>(context: &SchedulingContext<'a>) -> IndexMap<&'a ModuleName, usize> {
     const MAX_HEIGHT: usize = 16;
-    let mut heights: BTreeMap<&ModuleName, usize> = BTreeMap::new();
+    let mut heights: IndexMap<&ModuleName, usize> = IndexMap::new();
     for _ in 0..MAX_HEIGHT {
         let mut changed = false;
         for module in context.rules.keys().filter(|module| !context.exclusive(module)) {
@@ -113,7 +114,7 @@ fn hosts<'a>(
     // Pick hosts one at a time, preferring the label value with the fewest replicas so far. Spreading outranks the
     // criteria in `then`, so it can cause an existing replica to move.
     let mut chosen = BTreeSet::new();
-    let mut so_far: BTreeMap<Option<&str>, usize> = BTreeMap::new();
+    let mut so_far: IndexMap<Option<&str>, usize> = IndexMap::new();
     while chosen.len() < usize::from(count) {
         let best = left.iter().enumerate().min_by_key(|(_, ((first, then), node))| {
             let replicas = so_far.get(&value(node)).copied().unwrap_or_default();

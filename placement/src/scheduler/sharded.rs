@@ -12,6 +12,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
+use indexmap::IndexMap;
 use outpost_proto::{
     id::{ModuleName, NodeId},
     shard::HashRange,
@@ -158,7 +159,7 @@ pub(super) fn balance<'a>(context: &SchedulingContext<'a>, targets: &Targets<'a>
         let measured: u64 = shards.iter().map(|shard| shard.weight - shard.keys).sum();
         let smallest = shards.iter().map(|shard| shard.keys).min().unwrap_or_default();
         let tolerance = smallest / 2 + measured * TOLERANCE / 100 / nodes.len().max(1) as u64;
-        let mut movable: BTreeMap<&NodeId, Vec<WeightedShard<'_>>> = BTreeMap::new();
+        let mut movable: IndexMap<&NodeId, Vec<WeightedShard<'_>>> = IndexMap::new();
         for shard in &shards {
             if let Some(owner) = context.stable_owner(shard.name).filter(|node| targets.has(shard.name, node)) {
                 movable.entry(owner).or_default().push(*shard);
@@ -194,7 +195,7 @@ pub(super) fn balance<'a>(context: &SchedulingContext<'a>, targets: &Targets<'a>
 fn best<'n>(
     context: &SchedulingContext<'_>,
     nodes: &BTreeMap<&'n NodeId, u64>,
-    movable: &BTreeMap<&NodeId, Vec<WeightedShard<'_>>>,
+    movable: &IndexMap<&NodeId, Vec<WeightedShard<'_>>>,
     tolerance: u64,
 ) -> Option<(&'n NodeId, usize, &'n NodeId)> {
     let mut order: Vec<(u64, &NodeId)> = nodes.iter().map(|(node, weight)| (*weight, *node)).collect();

@@ -1,7 +1,8 @@
 //! Tracks the desired hosts of each module.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use indexmap::{IndexMap, IndexSet};
 use outpost_proto::id::{ModuleName, NodeId};
 
 use super::{context::SchedulingContext, exclusive, replicated, sharded};
@@ -12,24 +13,24 @@ use crate::spec::{HostingKind, ReplicaCount};
 /// While the search is in progress, modules that have not been decided yet are counted at their current location.
 #[derive(Debug)]
 pub(crate) struct Targets<'a> {
-    at: BTreeMap<&'a ModuleName, BTreeSet<&'a NodeId>>,
-    decided: BTreeSet<&'a ModuleName>,
+    at: IndexMap<&'a ModuleName, BTreeSet<&'a NodeId>>,
+    decided: IndexSet<&'a ModuleName>,
     /// Exclusive modules that have no eligible node. Their target remains their current host, if any.
-    unplaceable: BTreeSet<&'a ModuleName>,
+    unplaceable: IndexSet<&'a ModuleName>,
     /// Number of modules planned for each node.
-    load: BTreeMap<&'a NodeId, usize>,
+    load: IndexMap<&'a NodeId, usize>,
     /// The only eligible node for each module that has anti-affinity rules and cannot run anywhere else.
-    only: BTreeMap<&'a ModuleName, &'a NodeId>,
+    only: IndexMap<&'a ModuleName, &'a NodeId>,
 }
 
 impl<'a> Targets<'a> {
     pub(crate) fn find(context: &SchedulingContext<'a>) -> Self {
         let mut targets = Self {
-            at: BTreeMap::new(),
-            decided: BTreeSet::new(),
-            unplaceable: BTreeSet::new(),
+            at: IndexMap::new(),
+            decided: IndexSet::new(),
+            unplaceable: IndexSet::new(),
             load: context.info.nodes.keys().map(|node| (node, 0)).collect(),
-            only: BTreeMap::new(),
+            only: IndexMap::new(),
         };
         for (module, rules) in &context.rules {
             let nodes = match rules.kind {
@@ -76,7 +77,7 @@ impl<'a> Targets<'a> {
     /// Reverts the decision for a module, so that it is counted at its current location again.
     pub(crate) fn reconsider(&mut self, context: &SchedulingContext<'a>, module: &'a ModuleName) {
         self.count(module, context.present(module));
-        self.decided.remove(module);
+        self.decided.swap_remove(module);
     }
 
     /// Marks a module as unplaceable and leaves it at its current location.

@@ -1,10 +1,8 @@
 //! Lookup and deduplication of the module declarations in each node's program.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
+use indexmap::{IndexMap, IndexSet};
 use outpost_proto::id::{ModuleName, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +22,7 @@ pub struct PackedState {
 impl From<State> for PackedState {
     fn from(mut state: State) -> Self {
         state.share_programs();
-        let mut first = BTreeMap::new();
+        let mut first = IndexMap::new();
         let mut same_as = BTreeMap::new();
         for (name, node) in &mut *state.nodes {
             let first = first.entry(Arc::as_ptr(&node.modules)).or_insert(name);
@@ -78,7 +76,7 @@ impl State {
 
     /// Returns the distinct programs run by the cluster's current nodes.
     pub fn programs(&self) -> impl Iterator<Item = &Declarations> {
-        let mut seen = BTreeSet::new();
+        let mut seen = IndexSet::new();
         let all = self.nodes.values().filter(|node| !node.left).map(|node| &node.modules);
         all.filter(move |program| seen.insert(Arc::as_ptr(program)))
     }

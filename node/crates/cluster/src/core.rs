@@ -360,7 +360,7 @@ fn newest(all: impl Iterator<Item = (NodeId, Arc<Member>)>) -> Members {
 }
 
 /// Identifies one process among those that share a node name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ProcessId {
     pub(crate) generation: u64,
     pub(crate) address: SocketAddr,

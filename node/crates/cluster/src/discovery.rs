@@ -22,7 +22,7 @@ mod kubernetes {
 }
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     io,
     net::SocketAddr,
     path::{Path, PathBuf},
@@ -31,6 +31,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
+use indexmap::{IndexMap, IndexSet};
 use outpost_core::{
     config::{KubernetesService, Seed},
     machine::{disk, net::lookup_host},
@@ -197,22 +198,22 @@ async fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
 /// A set of Kubernetes Service watches, each running in its own task.
 #[derive(Debug)]
 struct ServiceWatches {
-    tasks: BTreeMap<KubernetesService, JoinSet<()>>,
-    publish: watch::Sender<BTreeMap<KubernetesService, ResolvedSeeds>>,
-    updates: watch::Receiver<BTreeMap<KubernetesService, ResolvedSeeds>>,
+    tasks: IndexMap<KubernetesService, JoinSet<()>>,
+    publish: watch::Sender<IndexMap<KubernetesService, ResolvedSeeds>>,
+    updates: watch::Receiver<IndexMap<KubernetesService, ResolvedSeeds>>,
 }
 
 impl Default for ServiceWatches {
     fn default() -> Self {
-        let (publish, updates) = watch::channel(BTreeMap::new());
-        Self { tasks: BTreeMap::new(), publish, updates }
+        let (publish, updates) = watch::channel(IndexMap::new());
+        Self { tasks: IndexMap::new(), publish, updates }
     }
 }
 
 impl ServiceWatches {
     /// Starts a watch for each Service in `seeds`, and stops the watches that are no longer needed.
     fn follow(&mut self, seeds: &BTreeSet<Seed>, own: &Arc<[SocketAddr]>) {
-        let named: BTreeSet<&KubernetesService> = seeds
+        let named: IndexSet<&KubernetesService> = seeds
             .iter()
             .filter_map(|seed| if let Seed::KubernetesService(service) = seed { Some(service) } else { None })
             .collect();

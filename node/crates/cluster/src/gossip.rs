@@ -29,6 +29,7 @@ use chitchat::{
     spawn_chitchat, transport::Transport,
 };
 use futures_util::{FutureExt as _, future::join};
+use indexmap::IndexMap;
 use outpost_core::{debug_fields, machine::NetworkSwitch, util::first_value};
 use outpost_proto::{
     id::{ModuleName, NodeId},
@@ -250,8 +251,8 @@ impl Membership {
             superseded: superseded_tx,
             copied: copied_tx,
             known: BTreeMap::new(),
-            duplicates: BTreeMap::new(),
-            first_seen: BTreeMap::new(),
+            duplicates: IndexMap::new(),
+            first_seen: IndexMap::new(),
             duplicate_grace_period: interval.mul_f64(phi) * 2,
             warnings: MalformedWarnings::default(),
             foreign: BTreeSet::new(),
@@ -549,9 +550,9 @@ struct SyncTask {
     /// All processes known to chitchat, cached so that each is only decoded when it changes.
     known: BTreeMap<ChitchatId, KnownProcess>,
     /// Time at which each known process was first seen.
-    first_seen: BTreeMap<ChitchatId, Instant>,
+    first_seen: IndexMap<ChitchatId, Instant>,
     /// Other processes that use the local node's name.
-    duplicates: BTreeMap<core::ProcessId, DuplicateProcess>,
+    duplicates: IndexMap<core::ProcessId, DuplicateProcess>,
     /// Grace period before a duplicate process is reported. A restarted node still sees its previous process for a
     /// while.
     duplicate_grace_period: Duration,
@@ -636,7 +637,7 @@ impl SyncTask {
         let now = Instant::now();
         let known = &mut self.known;
         let warnings = &mut self.warnings;
-        let alive: BTreeMap<ChitchatId, u64> = self
+        let alive: IndexMap<ChitchatId, u64> = self
             .chitchat
             .with_chitchat(|chitchat| {
                 refresh(known, chitchat, |id, problem| warnings.add(now, id, &problem));
@@ -695,7 +696,7 @@ impl SyncTask {
     /// Detects and reports other processes that use this node's name.
     ///
     /// `alive` maps each live process to its latest heartbeat.
-    fn check_duplicates(&mut self, now: Instant, own: &ChitchatId, alive: &BTreeMap<ChitchatId, u64>, cluster: &str) {
+    fn check_duplicates(&mut self, now: Instant, own: &ChitchatId, alive: &IndexMap<ChitchatId, u64>, cluster: &str) {
         // Names only have to be unique within a cluster. Nodes that have not joined yet are skipped too, since they
         // might belong to any cluster.
         let mut same_name = Vec::new();
@@ -727,7 +728,7 @@ impl SyncTask {
             }
             // An older process that is no longer alive is the normal result of a restart.
             if !newer && !alive.contains_key(id) {
-                self.duplicates.remove(&process(id));
+                self.duplicates.swap_remove(&process(id));
                 continue;
             }
             let duplicate =

@@ -15,7 +15,6 @@
 //! based on their source address.
 
 use std::{
-    collections::BTreeMap,
     io,
     net::{Ipv4Addr, SocketAddr},
     panic::AssertUnwindSafe,
@@ -29,6 +28,7 @@ use chitchat::{
     transport::{RecvOutcome, SendOutcome, Socket, Transport, UdpSocket as Inner},
 };
 use futures_util::FutureExt as _;
+use indexmap::IndexMap;
 use outpost_core::machine::{clock, net::UdpSocket};
 use outpost_security::{
     GossipKeys,
@@ -109,7 +109,7 @@ impl Transport for EncryptedTransport {
             side: parser_side,
             parser,
             to,
-            dropped: BTreeMap::new(),
+            dropped: IndexMap::new(),
             last_warning: Instant::now(),
         };
         let mut tasks = JoinSet::new();
@@ -197,7 +197,7 @@ struct ReceiveTask {
     side: UdpSocket,
     own: SocketAddr,
     to: mpsc::Sender<RecvOutcome>,
-    dropped: BTreeMap<&'static str, u64>,
+    dropped: IndexMap<&'static str, u64>,
     last_warning: Instant,
 }
 

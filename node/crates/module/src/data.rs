@@ -2,11 +2,11 @@
 
 use std::{
     any::{Any, TypeId, type_name},
-    collections::BTreeSet,
     sync::Arc,
 };
 
 use futures_util::future::BoxFuture;
+use indexmap::IndexSet;
 use outpost_core::{BoxError, debug_fields};
 use outpost_placement::StateSchema;
 use outpost_proto::shard::Key;
@@ -119,7 +119,7 @@ impl DataOptions {
         let indexes = self.indexes.iter().map(|it| ("index", it.name, it.state_type));
         let collections = self.collections.iter().map(|it| ("collection", it.name, it.state_type));
         let mut errors = Vec::new();
-        let mut seen = BTreeSet::new();
+        let mut seen = IndexSet::new();
         for (option, name, state_type) in indexes.chain(collections) {
             let problem = if !is_valid_name(name) {
                 format!("invalid name {name:?}: expected 1 to {MAX_NAME_LEN} ASCII letters, digits, `-` or `_`")

@@ -2,10 +2,11 @@
 
 use std::{
     any::{Any, TypeId},
-    collections::BTreeMap,
     ops::Deref,
     sync::Arc,
 };
+
+use indexmap::IndexMap;
 
 /// A value that is created once per node and shared by its modules, such as a connection pool.
 ///
@@ -58,7 +59,7 @@ pub(crate) type AnyResource = Arc<dyn Any + Send + Sync>;
 
 /// A node's resources, keyed by type. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Resources(Arc<BTreeMap<TypeId, AnyResource>>);
+pub struct Resources(Arc<IndexMap<TypeId, AnyResource>>);
 
 impl Resources {
     pub fn add(&mut self, resource: AnyResource) {

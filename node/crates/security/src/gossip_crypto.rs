@@ -19,7 +19,7 @@
 //! addressed to this node in this cluster. Each message is returned at most once per process lifetime.
 
 use std::{
-    collections::{BTreeMap, HashMap, hash_map::Entry},
+    collections::{HashMap, hash_map::Entry},
     fmt,
     net::{IpAddr, Ipv6Addr, SocketAddr},
     sync::atomic::{AtomicU64, Ordering},
@@ -31,6 +31,7 @@ use chacha20poly1305::{
     KeyInit as _, XChaCha20Poly1305, XNonce,
     aead::{Aead as _, Payload},
 };
+use indexmap::IndexMap;
 use outpost_core::debug_fields;
 use outpost_identity::gossip::{GossipKey, KeyId};
 use parking_lot::Mutex;
@@ -322,7 +323,7 @@ struct SenderState {
     seen: [u64; (WINDOW / 64) as usize],
     /// Unix time at which this entry's time to live ([`SENDER_TTL_SECS`]) starts.
     last: u64,
-    partial: BTreeMap<u64, PartialMessage>,
+    partial: IndexMap<u64, PartialMessage>,
 }
 
 struct PartialMessage {
@@ -333,7 +334,7 @@ struct PartialMessage {
 
 impl SenderState {
     fn new(last: u64) -> Self {
-        Self { highest: 0, seen: [0; (WINDOW / 64) as usize], last, partial: BTreeMap::new() }
+        Self { highest: 0, seen: [0; (WINDOW / 64) as usize], last, partial: IndexMap::new() }
     }
 
     /// Marks a counter as seen. Returns `false` if it is a duplicate or falls outside the window.
@@ -462,7 +463,7 @@ impl GossipDecryptor {
         if partial.fragments.iter().any(Option::is_none) {
             return Ok(None);
         }
-        let Some(whole) = boot.partial.remove(&head.message) else { return Ok(None) };
+        let Some(whole) = boot.partial.swap_remove(&head.message) else { return Ok(None) };
         self.waiting -= whole.bytes;
         let message = whole.fragments.into_iter().flatten().flatten().collect();
         Ok(Some(PlainMessage { from: head.from, message }))

@@ -30,6 +30,7 @@ use std::{
 
 use bytes::Bytes;
 use http::{HeaderValue, Method, StatusCode, header, request::Parts};
+use indexmap::IndexMap;
 use outpost_call::{
     auth::callers::CallPolicy,
     broadcast::hub::BroadcastHub,
@@ -111,7 +112,7 @@ const CACHE_TTL: Duration = Duration::from_secs(1);
 /// Caches the most recent scrape output for each format. The lock is held while encoding so that concurrent scrapes
 /// share the work.
 #[derive(Debug, Default)]
-struct ScrapeCache(Mutex<BTreeMap<&'static str, (Instant, Bytes)>>);
+struct ScrapeCache(Mutex<IndexMap<&'static str, (Instant, Bytes)>>);
 
 impl ScrapeCache {
     async fn get(

@@ -14,12 +14,9 @@
 
 mod reachability;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
-    sync::Arc,
-};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 
+use indexmap::IndexMap;
 use outpost_call::{
     call::{
         balance::HostSet,
@@ -96,7 +93,7 @@ pub(crate) struct RouteUpdater {
     externals: Arc<ExternalModules>,
     reachability: ReachabilityMonitor,
     /// The route most recently applied to each module's slots.
-    current: BTreeMap<ModuleName, ResolvedRoute>,
+    current: IndexMap<ModuleName, ResolvedRoute>,
     /// The view used for the last update, or `None` if all routes need to be recomputed.
     basis: Option<ClusterView>,
     /// Modules whose route depends on a local instance or a hint, either of which can change without a new log entry.
@@ -117,7 +114,7 @@ impl RouteUpdater {
             links: Arc::new(links),
             reachability: ReachabilityMonitor::new(Arc::clone(&externals), membership),
             externals,
-            current: BTreeMap::new(),
+            current: IndexMap::new(),
             basis: None,
             volatile: BTreeSet::new(),
         }
@@ -135,7 +132,7 @@ impl RouteUpdater {
 
     /// Forces the next update to set the slots of a module or shard, even if its destination is unchanged.
     pub(crate) fn forget(&mut self, name: &ModuleName) {
-        self.current.remove(name);
+        self.current.swap_remove(name);
     }
 
     /// Updates the slots of every module whose destination has changed.

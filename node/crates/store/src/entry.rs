@@ -14,7 +14,11 @@
 //! the commit of an attempt that is still running, find no entry and have no effect.
 
 use bytes::Bytes;
-use outpost_proto::{delivery::Attempts, id::{Epoch, Timestamp}, v1::Reply};
+use outpost_proto::{
+    delivery::Attempts,
+    id::{Epoch, Timestamp},
+    v1::Reply,
+};
 use prost::Message as _;
 
 use crate::envelope::Envelope;

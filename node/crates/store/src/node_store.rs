@@ -1,7 +1,7 @@
 //! Drives the node's store queues and monitors the health of the store, even while it is idle.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     path::PathBuf,
     sync::{
         Arc, OnceLock,
@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use indexmap::IndexMap;
 use outpost_core::{config::Settings, machine::ClusterClock};
 use outpost_proto::{
     id::{Incarnation, ModuleName},
@@ -336,7 +337,7 @@ impl NodeStore {
         let statements = fence::raise(self.database.dialect(), &claims);
         let block = self.checked(|after| self.database.engine.raise(after, statements)).await?;
         // Previous owners can no longer change the stamps of these shards.
-        let mut by_module: BTreeMap<&str, Arc<StoredStamps>> = BTreeMap::new();
+        let mut by_module: IndexMap<&str, Arc<StoredStamps>> = IndexMap::new();
         let mut results = Vec::with_capacity(claims.len());
         for claim in &claims {
             let module = claim.shard.module();

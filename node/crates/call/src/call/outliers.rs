@@ -4,13 +4,13 @@
 //! checks alone do not catch this.
 
 use std::{
-    collections::BTreeMap,
     fmt,
     net::SocketAddr,
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
+use indexmap::IndexMap;
 use outpost_proto::id::{ModuleName, NodeId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -24,7 +24,7 @@ const BASE_EJECTION_TIME: Duration = Duration::from_secs(5);
 const MAX_EJECTION_TIME: Duration = Duration::from_secs(60);
 
 /// Identifies a process that serves a module.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum HostId {
     Local,
     Node(NodeId),
@@ -46,7 +46,7 @@ impl fmt::Display for HostId {
 pub struct Outliers {
     /// Whether `records` is non-empty. It is almost always empty, so this lets most calls skip the lock.
     any: AtomicBool,
-    records: Mutex<BTreeMap<HostId, HostRecord>>,
+    records: Mutex<IndexMap<HostId, HostRecord>>,
 }
 
 #[derive(Debug)]

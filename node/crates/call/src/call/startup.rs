@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use indexmap::IndexMap;
 use outpost_proto::{graph::path, id::ModuleName};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -22,7 +23,7 @@ pub struct StartupWaits {
 #[derive(Debug, Default)]
 struct WaitGraphState {
     /// Number of waiting calls for each `(caller, callee)` pair, where the caller is a running factory.
-    waits: BTreeMap<(ModuleName, ModuleName), usize>,
+    waits: IndexMap<(ModuleName, ModuleName), usize>,
     cycle: Option<Vec<ModuleName>>,
 }
 
@@ -104,7 +105,7 @@ impl Drop for WaitEdge<'_> {
         if let Some(count) = state.waits.get_mut(&self.edge) {
             *count -= 1;
             if *count == 0 {
-                state.waits.remove(&self.edge);
+                state.waits.swap_remove(&self.edge);
             }
         }
     }

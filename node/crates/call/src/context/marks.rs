@@ -21,7 +21,7 @@ const STAMP: u64 = (1 << STAMP_BITS) - 1;
 const MODULE_SHIFT: u32 = 48;
 
 /// Compact identifier for a module in this process, or for one of its methods or tasks.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PollSite(u64);
 
 impl PollSite {
@@ -120,7 +120,7 @@ fn replace(mark: u64) -> u64 {
 }
 
 /// A poll that has been running since an earlier sample.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LongPoll {
     pub site: PollSite,
     /// Identifier that is unique among running threads.

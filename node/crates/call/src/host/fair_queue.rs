@@ -22,6 +22,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
+use indexmap::IndexMap;
 use parking_lot::Mutex;
 
 use crate::context::{error::BudgetLimit, requester::Requester};
@@ -67,7 +68,7 @@ struct QueueState {
     arrivals: u64,
     bytes: usize,
     /// Number of open streams per client.
-    streams: BTreeMap<u32, usize>,
+    streams: IndexMap<u32, usize>,
     /// Maximum number of open streams per client.
     share: usize,
     /// Wakers to invoke after the lock has been released.
@@ -273,7 +274,7 @@ impl Drop for Share {
         let Some((queue, client)) = &self.0 else { return };
         queue.update(|state| match state.streams.get_mut(client) {
             Some(streams @ 2..) => *streams -= 1,
-            _ => drop(state.streams.remove(client)),
+            _ => drop(state.streams.swap_remove(client)),
         });
     }
 }

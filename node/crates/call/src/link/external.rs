@@ -27,6 +27,7 @@ use std::{
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::HeaderValue;
+use indexmap::IndexMap;
 use outpost_core::machine::Threads;
 use outpost_proto::id::ModuleName;
 use outpost_security::ExternalTrust;
@@ -60,8 +61,8 @@ pub struct ExternalModuleSpec {
 /// Registry of a node's external modules. All connections are closed when this is dropped.
 #[derive(Debug)]
 pub struct ExternalModules {
-    contracts: BTreeMap<ModuleName, ExternalModuleSpec>,
-    open: Mutex<BTreeMap<(ModuleName, String), Weak<Upstream>>>,
+    contracts: IndexMap<ModuleName, ExternalModuleSpec>,
+    open: Mutex<IndexMap<(ModuleName, String), Weak<Upstream>>>,
     workers: Threads,
     /// Notified when the health of a server changes.
     changed: Arc<Notify>,
@@ -145,7 +146,7 @@ struct UpstreamMonitor {
 
 impl ExternalModules {
     pub fn new(
-        contracts: BTreeMap<ModuleName, ExternalModuleSpec>,
+        contracts: IndexMap<ModuleName, ExternalModuleSpec>,
         workers: Threads,
         changed: Arc<Notify>,
     ) -> Arc<Self> {

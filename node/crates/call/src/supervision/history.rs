@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use indexmap::IndexMap;
 use outpost_proto::{admin::v1 as admin, id::Timestamp};
 
 use super::{Stall, escalation::Tick};
@@ -19,7 +20,7 @@ const REPEAT_AFTER: Duration = Duration::from_secs(60);
 const QUIET_PERIOD: Duration = Duration::from_secs(10);
 
 /// The kind of an event reported by supervision.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Incident {
     TaskRestarted,
     TaskFailed,
@@ -139,7 +140,7 @@ pub(super) struct IncidentHistory {
     pub(super) unresolved_failure: Option<(Tick, String)>,
     stalls: BTreeMap<String, StallStats>,
     incidents: VecDeque<(Timestamp, Incident, String)>,
-    announced: BTreeMap<(Incident, String), Tick>,
+    announced: IndexMap<(Incident, String), Tick>,
 }
 
 impl IncidentHistory {

@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use indexmap::IndexMap;
 use outpost_proto::{admin::v1 as admin, id::ModuleName};
 
 use super::{escalation::Tick, history::truncate_message};
@@ -15,7 +16,7 @@ use super::{escalation::Tick, history::truncate_message};
 const UNLISTED_FOR: Duration = Duration::from_secs(1);
 
 /// A kind of persistent problem that a restart would not fix, ordered from most to least severe.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Problem {
     /// This version of the program cannot read the state held by other nodes. This can be reported even if the node
     /// does not host the module.
@@ -122,7 +123,7 @@ pub(super) struct ActiveProblems {
     /// The affected shards for each active problem. The inner maps are never empty.
     present: BTreeMap<Problem, BTreeMap<ModuleName, ProblemReport>>,
     /// Total number of reports for each kind of problem.
-    failures: BTreeMap<Problem, u64>,
+    failures: IndexMap<Problem, u64>,
 }
 
 impl ActiveProblems {
@@ -211,7 +212,7 @@ impl ActiveProblems {
     ///
     /// If `all` is set, kinds that have never been reported are included too, so that their metrics start at zero.
     pub(super) fn report(&self, all: bool) -> Vec<admin::SupervisedProblem> {
-        let listed = Problem::ALL.iter().filter(|problem| all || self.failures.contains_key(problem));
+        let listed = Problem::ALL.iter().filter(|problem| all || self.failures.contains_key(*problem));
         let described = listed.map(|problem| admin::SupervisedProblem {
             kind: problem.kind().to_owned(),
             shards: self.present.get(problem).map_or(0, |shards| shards.len() as u64),

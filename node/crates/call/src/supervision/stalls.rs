@@ -3,7 +3,9 @@
 //! Time is measured in samples rather than by the clock, so that no module is blamed when the whole process is
 //! suspended.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use crate::context::marks::{LongPoll, PollSite};
 
@@ -25,7 +27,7 @@ pub struct Stall {
 pub struct StallDetector {
     threshold: Duration,
     /// Maps each known stall to the sample in which it was last seen.
-    known: BTreeMap<LongPoll, u64>,
+    known: IndexMap<LongPoll, u64>,
     /// The last sample in which the shared workers made progress.
     moved_at: u64,
     /// Each shared worker's total busy time, along with the sample in which that value was first seen.
@@ -34,7 +36,7 @@ pub struct StallDetector {
 
 impl StallDetector {
     pub fn new(threshold: Duration) -> Self {
-        Self { threshold, known: BTreeMap::new(), moved_at: 0, workers: Vec::new() }
+        Self { threshold, known: IndexMap::new(), moved_at: 0, workers: Vec::new() }
     }
 
     /// Returns a lower bound, as a sample number, on the start of any poll that is still running on a shared worker.

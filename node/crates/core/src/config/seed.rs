@@ -57,7 +57,7 @@ impl Seed {
 }
 
 /// A Kubernetes Service and pod port, written as `SERVICE.NAMESPACE:PORT`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KubernetesService {
     pub name: String,
     /// Namespace of the Service, or `None` to use the namespace of the node's service account.
@@ -65,7 +65,7 @@ pub struct KubernetesService {
     pub port: ServicePort,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ServicePort {
     Number(u16),
     /// A named port of the Service.

@@ -11,9 +11,10 @@
 //! **Invariant (INV-24):** a shard only confirms its range while it rejects all calls to the prefix, and after every
 //! call that was already running has finished. Later owners learn about the tombstone before they serve.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use futures_util::{FutureExt as _, future::join_all};
+use indexmap::IndexSet;
 use outpost_call::supervision::{Problem, Supervisor};
 use outpost_core::BoxError;
 use outpost_proto::{
@@ -67,7 +68,7 @@ impl EntityRuntime {
         let shard = self.context.module();
         let mut report = FailureReport { supervisor: self.context.tasks.supervisor(), shard, failing_since: None };
         let mut tombstones = storage.rows.node.tombstones().subscribe();
-        let mut confirmed = BTreeSet::new();
+        let mut confirmed = IndexSet::new();
         loop {
             // A confirmation may have been lost if the store's revision has changed.
             let revision = storage.rows.node.revision();

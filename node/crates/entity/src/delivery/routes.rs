@@ -1,10 +1,8 @@
 //! Routing information for a module's events and one-way calls.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
+use indexmap::{IndexMap, IndexSet};
 use outpost_call::call::{channel::DeclaredCalls, shard::key_field::KeyReader};
 use outpost_module::queue_options::QueueOptions;
 use outpost_proto::{
@@ -25,17 +23,17 @@ pub struct OutboxRoutes {
     /// a companion module instead.
     pub dispatcher: ModuleName,
     /// Method paths of the subscribers, indexed by event type.
-    pub subscribers: BTreeMap<String, Vec<String>>,
+    pub subscribers: IndexMap<String, Vec<String>>,
     /// Names of the receiving modules, indexed by service name.
-    pub receivers: BTreeMap<String, String>,
+    pub receivers: IndexMap<String, String>,
     /// Key extractors, indexed by method path.
-    pub keys: BTreeMap<String, KeyReader>,
+    pub keys: IndexMap<String, KeyReader>,
     /// The declared queues, indexed by method path.
-    pub queues: BTreeMap<String, Arc<QueueOptions>>,
+    pub queues: IndexMap<String, Arc<QueueOptions>>,
     /// Paths of the methods that commit their change and the end of the call in one transaction.
-    pub transactional: BTreeSet<String>,
+    pub transactional: IndexSet<String>,
     /// The sender's methods that receive replies whose own method is missing, indexed by service name.
-    pub reply_fallbacks: BTreeMap<String, String>,
+    pub reply_fallbacks: IndexMap<String, String>,
     /// SQL dialect of the node's store, if one is configured.
     pub dialect: Option<Dialect>,
 }

@@ -15,7 +15,6 @@
 mod pacer;
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -25,6 +24,7 @@ use futures_util::{
     future::BoxFuture,
     stream::{self, BoxStream},
 };
+use indexmap::IndexMap;
 use outpost_module::{
     Context, RestartPolicy,
     delivery::attempt::{DeliveryEngine, MAX_CALL_GRACE, MOVING_MESSAGE},
@@ -59,7 +59,7 @@ pub(crate) struct Throttle {
 #[derive(Debug, Default)]
 struct LimiterTable {
     /// The limiters of each method as a whole, and of each of its keys.
-    limiters: BTreeMap<(String, Option<Key>), Arc<Limiter>>,
+    limiters: IndexMap<(String, Option<Key>), Arc<Limiter>>,
     prune_size: usize,
 }
 

@@ -5,8 +5,9 @@
 //!
 //! Reading the stored value at the commit would cover those rows too, but would add a round trip to every such write.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
+use std::{ops::RangeInclusive, sync::Arc};
 
+use indexmap::IndexMap;
 use outpost_core::BoxError;
 use outpost_module::{data::CollectionDefinition, state::format::StateFormat};
 use outpost_store::batch::RowValue;
@@ -24,12 +25,12 @@ pub(crate) struct ReadRows(Arc<Mutex<KeptRows>>);
 #[derive(Debug, Default)]
 struct KeptRows {
     /// Latest values by collection name and position.
-    values: BTreeMap<(&'static str, Vec<u8>), RowValue>,
+    values: IndexMap<(&'static str, Vec<u8>), RowValue>,
     /// Total size of the values that have been added.
     bytes: usize,
     /// For each collection, a range that includes all rows with unknown fields that were read after the limit was
     /// reached. A write in this range fails, because it could lose a field.
-    overflow: BTreeMap<&'static str, RangeInclusive<Vec<u8>>>,
+    overflow: IndexMap<&'static str, RangeInclusive<Vec<u8>>>,
 }
 
 impl ReadRows {
@@ -85,7 +86,7 @@ impl ReadRows {
 
     /// Forgets a row that has been removed, so that a new one at its position doesn't inherit its fields.
     pub(crate) fn forget(&self, name: &'static str, position: &[u8]) {
-        self.0.lock().values.remove(&(name, position.to_vec()));
+        self.0.lock().values.swap_remove(&(name, position.to_vec()));
     }
 
     pub(crate) fn forget_all(&self) {

@@ -1,7 +1,8 @@
 //! Enforces the size limit for stored entities, and reports entities that approach it in `outpost status`.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
+use indexmap::IndexMap;
 use outpost_call::supervision::Problem;
 use outpost_module::Context;
 use outpost_proto::shard::Key;
@@ -53,7 +54,7 @@ pub(crate) struct SizeTracker {
 
 #[derive(Debug, Default)]
 struct KnownSizes {
-    large: BTreeMap<Key, usize>,
+    large: IndexMap<Key, usize>,
     /// Description and time of the most recent write that exceeded a limit.
     rejected: Option<(String, Instant)>,
 }
@@ -70,7 +71,7 @@ impl SizeTracker {
             if known.large.len() < MAX_KEYS || known.large.contains_key(key) {
                 known.large.insert(key.clone(), size);
             }
-        } else if known.large.remove(key).is_none() {
+        } else if known.large.swap_remove(key).is_none() {
             return;
         }
         self.report(&known);

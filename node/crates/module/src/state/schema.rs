@@ -13,6 +13,7 @@ mod probe;
 
 use std::{collections::BTreeMap, panic::catch_unwind};
 
+use indexmap::IndexMap;
 use outpost_placement::schema::{CATCH_ALL, Definition, Field, StateSchema, ValueShape};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -43,7 +44,7 @@ const STRING_SAMPLES: [&str; 10] = [
 /// Infers the schema of `T`, with the version set to 1.
 pub fn of<T: DeserializeOwned>() -> StateSchema {
     let mut tracer =
-        SchemaTracer { run: run::<T>, definitions: Vec::new(), examples: BTreeMap::new(), known: BTreeMap::new() };
+        SchemaTracer { run: run::<T>, definitions: Vec::new(), examples: IndexMap::new(), known: IndexMap::new() };
     let root = tracer.shape(&[]);
     StateSchema { version: 1, root, definitions: tracer.definitions }
 }
@@ -57,9 +58,9 @@ struct SchemaTracer {
     run: fn(SchemaProbe<'_>) -> ProbeOutcome,
     definitions: Vec<Definition>,
     /// An example value for each completed definition, chosen so that it is likely to deserialize successfully.
-    examples: BTreeMap<usize, Value>,
+    examples: IndexMap<usize, Value>,
     /// Index of each definition, keyed by type name and field or variant names.
-    known: BTreeMap<(&'static str, FieldNames), usize>,
+    known: IndexMap<(&'static str, FieldNames), usize>,
 }
 
 impl SchemaTracer {
@@ -147,7 +148,7 @@ impl SchemaTracer {
 
     fn define_struct(&mut self, names: FieldNames, path: &[&'static str]) -> (Definition, Value) {
         let mut fields: BTreeMap<String, Field> = BTreeMap::new();
-        let mut examples = BTreeMap::new();
+        let mut examples = IndexMap::new();
         for &name in names {
             let shape = self.shape_at(path, name);
             let mut own_name = name;
@@ -174,7 +175,7 @@ impl SchemaTracer {
                 field.is_required = true;
             }
             // Without a valid value for this field, we cannot get past it to discover the remaining ones.
-            let Some(example) = examples.remove(name) else { break };
+            let Some(example) = examples.swap_remove(name) else { break };
             required.push((name, example));
         }
         let denies_unknown = matches!(self.offer(path, &[("no such field", Value::Null)]), ProbeOutcome::UnknownField);

@@ -7,8 +7,9 @@
 //! The node does this rather than the CLI, so that the dashboard, `outpost status --check` and scripts see the same
 //! list.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use indexmap::IndexMap;
 use outpost_call::supervision::Problem;
 use outpost_cluster::{Member, Members, NotReadyReason};
 use outpost_core::health::{LeaseHealth, Symptom};
@@ -99,7 +100,7 @@ fn separate_files(state: &State, record: &Node) -> Option<String> {
 }
 
 /// Key used to group problem reports. Reports with equal keys are merged into one line.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum CauseKey {
     Text(String),
     /// A specific kind of problem in a specific module.
@@ -182,7 +183,7 @@ fn list<'a>(names: impl Iterator<Item = &'a str>) -> String {
 #[derive(Debug, Default)]
 struct RootCauses<'a> {
     found: Vec<RootCause<'a>>,
-    positions: BTreeMap<CauseKey, usize>,
+    positions: IndexMap<CauseKey, usize>,
     /// The causes that are data problems.
     data: BTreeSet<CauseKey>,
 }

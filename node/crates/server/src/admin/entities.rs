@@ -2,8 +2,9 @@
 //!
 //! Reads go directly to this node's store, while writes are routed to the node that owns the entity.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
+use indexmap::IndexMap;
 use outpost_call::host::{
     deliveries::DeliverySelector,
     entity_admin::{DataBrowser, StoreAdmin},
@@ -34,7 +35,7 @@ const MAX_IMPORT_ID: usize = 32;
 
 /// Imports that were recently recorded in the audit log, keyed by operator name and entry text.
 #[derive(Debug, Default)]
-pub(super) struct RecentImports(Mutex<BTreeMap<(Option<String>, String), Instant>>);
+pub(super) struct RecentImports(Mutex<IndexMap<(Option<String>, String), Instant>>);
 
 impl RecentImports {
     fn has(&self, operator: &Operator, text: &str) -> bool {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use indexmap::{IndexMap, IndexSet};
 use outpost_cluster::{InFlightCalls, InstanceStage, Lifecycle, Member, Members, is_failing, protocol_problems};
 use outpost_core::{
     health::LeaseHealth,
@@ -38,7 +39,7 @@ pub(crate) fn cluster(
     let plan = scheduler::plan(&info);
     let modules = ModuleRenderer::new(state, members, leadership, plan, now).describe_all();
     let voters = leadership.voters.iter().map(|(id, node)| voter(*id, node, leadership, members)).collect();
-    let voter_nodes: BTreeSet<&NodeId> = leadership.voters.values().collect();
+    let voter_nodes: IndexSet<&NodeId> = leadership.voters.values().collect();
     // Raft keeps reporting a dead leader until the other voters time out, so cross-check with gossip.
     let leader = leadership.leader.as_ref().map(|(_, node)| node.clone()).filter(|node| is_alive(members, node));
     // Gossip can still list departed nodes after they were removed from the log, so only take live members from it.
@@ -142,16 +143,16 @@ struct ModuleRenderer<'a> {
     leadership: &'a Leadership,
     now: Timestamp,
     declared: BTreeMap<&'a ModuleName, &'a ModuleDeclaration>,
-    problems: BTreeMap<ModuleName, Vec<String>>,
-    module_health: BTreeMap<&'a ModuleName, Vec<String>>,
+    problems: IndexMap<ModuleName, Vec<String>>,
+    module_health: IndexMap<&'a ModuleName, Vec<String>>,
     /// Shards that have a planned change. Shards are moved in rounds, so without this set, a module would appear to be
     /// stable between rounds.
-    due: BTreeSet<ModuleName>,
+    due: IndexSet<ModuleName>,
 }
 
 impl<'a> ModuleRenderer<'a> {
     fn new(state: &'a State, members: &'a Members, leadership: &'a Leadership, plan: Plan, now: Timestamp) -> Self {
-        let mut problems: BTreeMap<ModuleName, Vec<String>> = BTreeMap::new();
+        let mut problems: IndexMap<ModuleName, Vec<String>> = IndexMap::new();
         for unmet in plan.unplaced.into_iter().chain(plan.misplaced) {
             problems.entry(unmet.module).or_default().extend(unmet.reasons);
         }
@@ -252,8 +253,8 @@ fn with_problems(mut module: proto::ClusterModule, name: &ModuleName, members: &
 }
 
 /// Collects the runtime problems, such as failures and stalls, that live nodes report for each module.
-fn module_health(members: &Members) -> BTreeMap<&ModuleName, Vec<String>> {
-    let mut module_health: BTreeMap<_, Vec<_>> = BTreeMap::new();
+fn module_health(members: &Members) -> IndexMap<&ModuleName, Vec<String>> {
+    let mut module_health: IndexMap<_, Vec<_>> = IndexMap::new();
     for (node, member) in members.iter().filter(|(_, member)| member.alive) {
         let own =
             member.module_health.iter().flat_map(|(module, it)| it.symptoms.iter().map(move |it| (module, &it.text)));

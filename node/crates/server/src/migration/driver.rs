@@ -21,6 +21,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
+use indexmap::IndexMap;
 use outpost_call::{
     call::{
         channel::{Channel, DeclaredCalls},
@@ -168,7 +169,7 @@ pub struct ModuleDriver {
     /// list was computed.
     moving: (u64, Vec<ModuleName>),
     /// Admission gates that are closed because their module is moving to another node.
-    closed: BTreeMap<ModuleName, ClosedGate>,
+    closed: IndexMap<ModuleName, ClosedGate>,
     /// Histogram of how long each move paused its module, measured from closing the gate to releasing the module.
     pauses: Arc<LatencyHistogram>,
     jobs: JoinSet<JobResult>,
@@ -195,9 +196,9 @@ pub struct ModuleDriver {
     /// Response channels for pending release requests, keyed by instance.
     pending_releases: HashMap<InstanceId, oneshot::Sender<Release>>,
     /// Bytes of state received so far by each incoming instance, as of the last measurement.
-    received_bytes: BTreeMap<ModuleName, u64>,
+    received_bytes: IndexMap<ModuleName, u64>,
     /// In-flight calls of each instance that is about to be handed over, as of the last measurement.
-    inside: BTreeMap<ModuleName, InFlightCalls>,
+    inside: IndexMap<ModuleName, InFlightCalls>,
     /// Shutdown tasks of retired instances, which are waiting for their calls to finish.
     retiring: JoinSet<usize>,
     hosting: watch::Sender<BTreeMap<ModuleName, InstanceReport>>,
@@ -279,7 +280,7 @@ impl ModuleDriver {
             instances: HashMap::new(),
             routes,
             moving: (0, Vec::new()),
-            closed: BTreeMap::new(),
+            closed: IndexMap::new(),
             pauses: Arc::default(),
             jobs: JoinSet::new(),
             batch: Vec::new(),
@@ -294,8 +295,8 @@ impl ModuleDriver {
             events: mpsc::channel(QUEUE),
             installed: mpsc::channel(QUEUE),
             pending_releases: HashMap::new(),
-            received_bytes: BTreeMap::new(),
-            inside: BTreeMap::new(),
+            received_bytes: IndexMap::new(),
+            inside: IndexMap::new(),
             retiring: JoinSet::new(),
             hosting: watch::Sender::default(),
             seen_index: 0,

@@ -18,6 +18,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
+use indexmap::IndexMap;
 use outpost_call::supervision::{Problem, Supervisor};
 use outpost_cluster::Members;
 use outpost_core::{BoxError, machine::clock, util::Backoff};
@@ -72,7 +73,7 @@ struct CheckedModule {
 struct CheckProgress {
     /// Shards that have already passed the check.
     read: BTreeSet<ModuleName>,
-    clients: BTreeMap<NodeId, HandoffClient<Channel>>,
+    clients: IndexMap<NodeId, HandoffClient<Channel>>,
 }
 
 /// The outcome of checking one module, ordered from best to worst.

@@ -17,7 +17,6 @@
 //! been lost in transit, the target requests it again.
 
 use std::{
-    collections::BTreeMap,
     net::SocketAddr,
     pin::Pin,
     sync::{
@@ -29,6 +28,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use indexmap::IndexMap;
 use outpost_core::BoxError;
 use outpost_module::state::snapshot::{DynSnapshot, ErasedState, SnapshotReader, SnapshotWriter};
 use outpost_placement::migration::{InstanceId, MoveEvent, Release};
@@ -119,19 +119,19 @@ impl MoveOffer {
 #[derive(Debug, Default)]
 pub struct MoveOffers {
     /// Outgoing moves, keyed by module.
-    moving: watch::Sender<BTreeMap<ModuleName, Arc<MoveOffer>>>,
+    moving: watch::Sender<IndexMap<ModuleName, Arc<MoveOffer>>>,
     /// The state of each module's most recently active instance on this node. The references are weak because the
     /// instance owns its state.
-    served: Mutex<BTreeMap<ModuleName, Weak<dyn DynSnapshot>>>,
+    served: Mutex<IndexMap<ModuleName, Weak<dyn DynSnapshot>>>,
 }
 
 impl MoveOffers {
     /// Replaces the set of outgoing moves.
-    pub fn set(&self, offers: BTreeMap<ModuleName, Arc<MoveOffer>>) {
+    pub fn set(&self, offers: IndexMap<ModuleName, Arc<MoveOffer>>) {
         self.moving.send_replace(offers);
     }
 
-    pub fn now(&self) -> BTreeMap<ModuleName, Arc<MoveOffer>> {
+    pub fn now(&self) -> IndexMap<ModuleName, Arc<MoveOffer>> {
         self.moving.borrow().clone()
     }
 
@@ -710,7 +710,7 @@ mod tests {
             sent: Mutex::default(),
         });
         let offers = Arc::new(MoveOffers::default());
-        offers.set(BTreeMap::from([(module.clone(), Arc::clone(&offer))]));
+        offers.set(IndexMap::from([(module.clone(), Arc::clone(&offer))]));
         let (_cluster, cluster) = watch::channel("c".to_owned());
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();

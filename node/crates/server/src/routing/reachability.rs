@@ -1,7 +1,8 @@
 //! Monitors connectivity to external modules and publishes the results through gossip.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
+use indexmap::IndexMap;
 use outpost_call::link::external::{ExternalModules, Upstream, UpstreamHealth};
 use outpost_cluster::{Membership, Reachability};
 use outpost_proto::id::ModuleName;
@@ -11,16 +12,16 @@ use outpost_proto::id::ModuleName;
 pub(super) struct ReachabilityMonitor {
     externals: Arc<ExternalModules>,
     membership: Membership,
-    upstreams: BTreeMap<ModuleName, Arc<Upstream>>,
+    upstreams: IndexMap<ModuleName, Arc<Upstream>>,
 }
 
 impl ReachabilityMonitor {
     pub(super) fn new(externals: Arc<ExternalModules>, membership: Membership) -> Self {
-        Self { externals, membership, upstreams: BTreeMap::new() }
+        Self { externals, membership, upstreams: IndexMap::new() }
     }
 
     /// Replaces the set of monitored addresses and publishes their current health.
-    pub(super) fn watch(&mut self, addresses: BTreeMap<&ModuleName, &String>) {
+    pub(super) fn watch(&mut self, addresses: IndexMap<&ModuleName, &String>) {
         if addresses.is_empty() && self.upstreams.is_empty() {
             return;
         }

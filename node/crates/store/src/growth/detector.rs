@@ -3,10 +3,9 @@
 //! Long transactions and unusual settings are only reported once they cause harm. Something has to exceed its normal
 //! size and stay that way for [`GRACE_PERIOD`], so neither a backup nor a burst of load raises an alarm.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    time::Duration,
-};
+use std::{collections::VecDeque, time::Duration};
+
+use indexmap::IndexMap;
 
 use super::{
     finding::Finding,
@@ -24,7 +23,7 @@ const HARMLESS_DEAD_ROWS: u64 = 10_000;
 const HARMLESS_LOG_BYTES: u64 = 64 << 20;
 
 /// A condition that the detector tracks over time.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Subject {
     DeadRows(String),
     Statistics,
@@ -48,7 +47,7 @@ struct Episode {
 pub(crate) struct GrowthDetector {
     /// Time of the latest observations.
     now: Duration,
-    episodes: BTreeMap<Subject, Episode>,
+    episodes: IndexMap<Subject, Episode>,
     /// Recent values of the server's next transaction ID, oldest first. They give an age to transactions whose start
     /// time our role cannot see.
     xid_history: VecDeque<(Duration, TransactionId)>,

@@ -5,11 +5,9 @@
 //! underestimated by less than `1/k` of the total number of calls. The same bound holds when sketches from several
 //! nodes are summed.
 
-use std::{
-    collections::BTreeMap,
-    sync::atomic::{AtomicBool, Ordering},
-};
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use indexmap::IndexMap;
 use outpost_proto::shard::Key;
 use parking_lot::Mutex;
 use slab::Slab;
@@ -17,7 +15,7 @@ use slab::Slab;
 /// Number of counters in a sketch.
 const COUNTERS: usize = 128;
 
-type Sketch = BTreeMap<Key, u64>;
+type Sketch = IndexMap<Key, u64>;
 
 #[derive(Debug, Default)]
 pub struct HotKeys {

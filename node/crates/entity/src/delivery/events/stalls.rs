@@ -1,7 +1,6 @@
 //! Keeps calls that pile up on one receiving key from using up a lane. This module performs no I/O.
 
-use std::collections::BTreeMap;
-
+use indexmap::IndexMap;
 use outpost_proto::shard::Key;
 use parking_lot::Mutex;
 
@@ -10,7 +9,7 @@ type LaneKey = (String, Key);
 
 /// The number of slow attempts that are running for each key.
 #[derive(Debug, Default)]
-pub(super) struct SlowKeys(Mutex<BTreeMap<LaneKey, usize>>);
+pub(super) struct SlowKeys(Mutex<IndexMap<LaneKey, usize>>);
 
 /// Counts an attempt as slow until it is dropped.
 pub(super) struct SlowAttempt<'a> {
@@ -43,7 +42,7 @@ impl Drop for SlowAttempt<'_> {
         let mut counts = self.keys.0.lock();
         match counts.get_mut(&self.key) {
             Some(count) if *count > 1 => *count -= 1,
-            _ => drop(counts.remove(&self.key)),
+            _ => drop(counts.swap_remove(&self.key)),
         }
     }
 }

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use indexmap::IndexMap;
 use outpost_call::host::deliveries::DeliverySelector;
 use outpost_core::util::Backoff;
 use outpost_proto::{
@@ -48,7 +49,7 @@ struct Alarms {
     /// Keys with an alarm in flight, mapped to the call ID of the current attempt.
     ///
     /// Only one alarm per key fires at a time, since any others would just block on the entity lock.
-    firing: BTreeMap<Key, String>,
+    firing: IndexMap<Key, String>,
     /// Keys with an alarm whose last attempt failed or was postponed.
     failing: BTreeSet<Key>,
     delivered: u64,
@@ -262,7 +263,7 @@ impl Schedule {
         now: Timestamp,
     ) {
         let mut alarms = self.alarms.lock();
-        alarms.firing.remove(key);
+        alarms.firing.swap_remove(key);
         alarms.change(key, |alarms| {
             let Some(alarm) = alarms.iter_mut().find(|alarm| alarm.reminder.is_same_firing(fired)) else { return };
             alarm.has_started |= has_started;

@@ -6,6 +6,7 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
+use indexmap::IndexMap;
 use outpost_call::{
     context::call_path::CallPath,
     host::{deliveries::DeliverySources, gate::Cancel},
@@ -121,7 +122,7 @@ impl ModuleDriver {
         let OpenParams { epoch, own, term } = opened;
         // Abort any jobs left over from an aborted move.
         self.abort_jobs(id);
-        self.closed.remove(module);
+        self.closed.swap_remove(module);
         if let Some(instance) = self.instances.get_mut(&id) {
             if instance.sealed_move.send_replace(0) != 0
                 && let Some(offer) = self.deps.offers.now().get(module)
@@ -290,7 +291,7 @@ impl ModuleDriver {
     pub(super) fn offer(&self, state: &State, instances: &BTreeMap<ModuleName, (InstanceId, LocalState)>) {
         let mut sealing = CallPath::NONE;
         let known = self.deps.offers.now();
-        let mut offers: BTreeMap<ModuleName, Arc<MoveOffer>> = BTreeMap::new();
+        let mut offers: IndexMap<ModuleName, Arc<MoveOffer>> = IndexMap::new();
         for (module, assignment) in self.moving.1.iter().filter_map(|it| state.assignments.get_key_value(it)) {
             let Hosting::Exclusive { owner, from, .. } = &assignment.hosting else { continue };
             let Some(movement) = assignment.movement() else { continue };

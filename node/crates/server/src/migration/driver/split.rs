@@ -40,7 +40,7 @@ impl ModuleDriver {
         for (name, count) in state.shards.splits() {
             let Some(parent) = self.modules.remove(name) else { continue };
             self.routes.forget(name);
-            self.closed.remove(name);
+            self.closed.swap_remove(name);
             parent.shard.usage().served_by(None, None, DeliverySources::default());
             parent.supervisor.module_left(name);
             let slots: Vec<&[Arc<Slot>]> = parent.slots.iter().map(|slot| slot.split(count)).collect();

@@ -1,11 +1,8 @@
 //! Tracks a bucket of outbox entries that have the same lane and key hash. This module performs no I/O.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use indexmap::{IndexMap, IndexSet};
 use outpost_module::delivery::attempts;
 use outpost_proto::{delivery::Attempts, id::Timestamp};
 use outpost_store::{
@@ -68,9 +65,9 @@ pub(super) struct Bucket {
     /// Time at which the inbox started waiting, which determines its position in the lane's queue.
     since: ShardTime,
     /// Streams with a batch in flight, mapped to the send time of the first entry in the batch.
-    running: BTreeMap<OutboxStreamId, Timestamp>,
+    running: IndexMap<OutboxStreamId, Timestamp>,
     /// Streams that have more entries in the store and must be rescanned when their batch completes.
-    unfinished: BTreeSet<OutboxStreamId>,
+    unfinished: IndexSet<OutboxStreamId>,
     scan: Option<BucketScan>,
     next_scan: Option<ShardTime>,
     /// When to rescan the store to check that the most recent dead letter still exists.
@@ -102,7 +99,7 @@ pub(in crate::delivery::events) struct BucketCursor {
     pub(in crate::delivery::events) after: OutboxStreamId,
     /// Streams that had a batch in flight when the read was issued. The page may contain stale entries for these
     /// streams.
-    running: BTreeSet<OutboxStreamId>,
+    running: IndexSet<OutboxStreamId>,
     next_number: i64,
     unsaved: Vec<i64>,
 }
@@ -220,8 +217,8 @@ impl Bucket {
     /// Completes a batch. `last` is the entry that `status` applies to.
     pub(super) fn end_batch(&mut self, last: &EntryId, status: StreamStatus, now: ShardTime) {
         let stream = &last.stream;
-        let oldest = self.running.remove(stream);
-        let is_unfinished = self.unfinished.remove(stream);
+        let oldest = self.running.swap_remove(stream);
+        let is_unfinished = self.unfinished.swap_remove(stream);
         self.has_failed = matches!(status, StreamStatus::Retry(_));
         if status != StreamStatus::Drained {
             // Later entries must not overtake the blocked one. A scan will reload them.

@@ -12,6 +12,7 @@ use std::{
     sync::Arc,
 };
 
+use indexmap::IndexMap;
 use outpost_proto::{
     admin::v1::{Backlog, MethodBacklog},
     delivery::DeliveryKind,
@@ -210,7 +211,7 @@ impl Receiver {
     pub(super) fn describe(&self, now: ShardTime, time: Timestamp) -> Backlog {
         let mut methods = self.methods.clone();
         // The lag of each method that has dedicated lanes, and of the shared lane.
-        let mut lags: BTreeMap<Option<&str>, Option<u64>> = BTreeMap::new();
+        let mut lags: IndexMap<Option<&str>, Option<u64>> = IndexMap::new();
         let mut next = None;
         for lane in self.lanes.values() {
             // A delayed call has no lag until it is due.
