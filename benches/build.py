@@ -13,25 +13,29 @@ examples:
 import argparse
 import json
 import os
+import re
 import resource
 import shutil
 import statistics
 import subprocess
 import sys
 import tempfile
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 # Both projects have this expression in src/counter.rs.
-INCREMENT = "saturating_add({})"
+INCREMENT = re.compile(r"saturating_add\((\d+)\)")
 
 
 @dataclass
-class Result:
-    packages: int
-    first_build: float
-    rebuild: float
+class Project:
+    name: str
+    directory: Path
+    flags: list[str]
+    packages: int = 0
+    first_build: float = 0
+    rebuilds: list[float] = field(default_factory=list)
 
 
 def children_cpu_time():
@@ -39,35 +43,38 @@ def children_cpu_time():
     return usage.ru_utime + usage.ru_stime
 
 
-def build(project, flags):
+def build(project):
     """Returns the CPU seconds that a debug build takes, and the number of packages in it."""
     # Use cargo's defaults, without a shared target folder or a compiler cache.
-    environment = dict(os.environ, CARGO_TARGET_DIR=str(project / "target"), RUSTC_WRAPPER="")
+    environment = dict(os.environ, CARGO_TARGET_DIR=str(project.directory / "target"), RUSTC_WRAPPER="")
     environment.pop("CARGO_INCREMENTAL", None)
-    command = ["cargo", "build", "--quiet", "--frozen", "--message-format=json-render-diagnostics", *flags]
+    command = ["cargo", "build", "--quiet", "--frozen", "--message-format=json-render-diagnostics", *project.flags]
     before = children_cpu_time()
-    output = subprocess.run(command, cwd=project, env=environment, stdout=subprocess.PIPE, check=True).stdout
+    output = subprocess.run(command, cwd=project.directory, env=environment, stdout=subprocess.PIPE, check=True).stdout
     seconds = children_cpu_time() - before
     messages = [json.loads(line) for line in output.splitlines()]
     return seconds, len({message["package_id"] for message in messages if "package_id" in message})
 
 
-def measure(name, project, edits, flags):
-    source = project / "src/counter.rs"
-    original = source.read_text()
-    if INCREMENT.format(1) not in original:
-        sys.exit(f"error: src/counter.rs of {name} does not contain `{INCREMENT.format(1)}`; update INCREMENT")
+def edit(project):
+    source = project.directory / "src/counter.rs"
+    text, count = INCREMENT.subn(lambda match: f"saturating_add({int(match[1]) + 1})", source.read_text())
+    if count != 1:
+        sys.exit(f"error: src/counter.rs of {project.name} must match `{INCREMENT.pattern}` once; update INCREMENT")
+    source.write_text(text)
 
-    print(f"building {name}", file=sys.stderr)
-    subprocess.run(["cargo", "fetch", "--quiet"], cwd=project, check=True)
-    first_build, packages = build(project, flags)
-    rebuilds = []
-    for amount in range(2, 2 + edits):
-        source.write_text(original.replace(INCREMENT.format(1), INCREMENT.format(amount)))
-        seconds, _ = build(project, flags)
-        rebuilds.append(seconds)
-    shutil.rmtree(project / "target")
-    return Result(packages, first_build, statistics.median(rebuilds))
+
+def measure(projects, edits):
+    for project in projects:
+        print(f"building {project.name}", file=sys.stderr)
+        subprocess.run(["cargo", "fetch", "--quiet"], cwd=project.directory, check=True)
+        project.first_build, project.packages = build(project)
+    # Alternate between the projects, so that changes in the machine's speed affect all of them.
+    for _ in range(edits):
+        for project in projects:
+            edit(project)
+            seconds, _ = build(project)
+            project.rebuilds.append(seconds)
 
 
 def create_project(project, checkout, cli):
@@ -76,10 +83,11 @@ def create_project(project, checkout, cli):
     subprocess.run(command, cwd=checkout, stdout=subprocess.DEVNULL, check=True)
 
 
-def print_row(name, result, plain):
-    first_build = f"{result.first_build:.0f} s ({result.first_build / plain.first_build:.2f}x)"
-    rebuild = f"{result.rebuild:.1f} s ({result.rebuild / plain.rebuild:.2f}x)"
-    print(f"{name}: {result.packages} packages, first build {first_build}, rebuild {rebuild}", flush=True)
+def print_row(project, plain):
+    ratio = statistics.median(own / theirs for own, theirs in zip(project.rebuilds, plain.rebuilds))
+    first_build = f"{project.first_build:.0f} s ({project.first_build / plain.first_build:.2f}x)"
+    rebuild = f"{statistics.median(project.rebuilds):.1f} s ({ratio:.2f}x)"
+    print(f"{project.name}: {project.packages} packages, first build {first_build}, rebuild {rebuild}")
 
 
 def main():
@@ -87,24 +95,23 @@ def main():
     parser.add_argument("--checkout", type=Path, action="append", help="Outpost checkout to measure (default: this one)")
     parser.add_argument("--cli", type=Path, help="`outpost` binary that creates the project (default: the checkout's)")
     parser.add_argument("--features", help="features to enable in the new project, such as outpost-rs/otlp")
-    parser.add_argument("--edits", type=int, default=5, help="number of rebuilds to take the median of (default: 5)")
+    parser.add_argument("--edits", type=int, default=9, help="number of rebuilds to take the median of (default: 9)")
     args = parser.parse_args()
     flags = ["--features", args.features] if args.features else []
 
     # Build outside the checkout, so that its cargo configuration does not apply.
     with tempfile.TemporaryDirectory() as directory:
-        projects = []
+        plain = Project("plain", Path(directory, "plain"), flags=[])
+        shutil.copytree(HERE / "plain", plain.directory, ignore=shutil.ignore_patterns("target"))
+        projects = [plain]
         for number, checkout in enumerate(args.checkout or [HERE.parent]):
-            project = Path(directory, str(number), "visits")
-            create_project(project, checkout.resolve(), args.cli)
-            projects.append((checkout.resolve(), project))
-        plain_project = Path(directory, "plain")
-        shutil.copytree(HERE / "plain", plain_project, ignore=shutil.ignore_patterns("target"))
+            project = Project(str(checkout.resolve()), Path(directory, str(number), "visits"), flags)
+            create_project(project.directory, checkout.resolve(), args.cli)
+            projects.append(project)
 
-        plain = measure("plain", plain_project, args.edits, [])
-        print_row("plain", plain, plain)
-        for checkout, project in projects:
-            print_row(checkout, measure(checkout, project, args.edits, flags), plain)
+        measure(projects, args.edits)
+        for project in projects:
+            print_row(project, plain)
 
 
 if __name__ == "__main__":
