@@ -24,6 +24,8 @@ const MAX_KEYS: usize = 64;
 /// Maximum number of keys to try per token. This limits the work that an attacker can cause by sending tokens without a
 /// key ID.
 const MAX_KEYS_TRIED: usize = 4;
+/// Minimum size of an RSA modulus, in bytes (RFC 7518, section 3.3).
+const MIN_MODULUS_SIZE: usize = 256;
 /// Capacity of the cache of validated tokens.
 const CACHE_CAPACITY: NonZeroUsize = NonZeroUsize::new(10_000).expect("the capacity is nonzero");
 
@@ -62,7 +64,8 @@ enum PublicKey {
 
 #[derive(Deserialize)]
 struct JwkSet {
-    keys: Vec<Jwk>,
+    /// Each key is parsed on its own, so that a malformed one can be skipped.
+    keys: Vec<Value>,
 }
 
 /// The members of a JSON Web Key that are relevant to verification (RFC 7518, section 6, and RFC 8037).
@@ -72,6 +75,7 @@ struct Jwk {
     kid: Option<String>,
     alg: Option<String>,
     r#use: Option<String>,
+    key_ops: Option<Vec<String>>,
     crv: Option<String>,
     x: Option<String>,
     y: Option<String>,
@@ -133,8 +137,8 @@ pub enum KeySetError {
     TooManyKeys(usize),
     #[error("JWK Set contains no signing key for any of the allowed algorithms ({})", .algorithms.join(", "))]
     NoUsableKey { algorithms: Vec<String> },
-    #[error("invalid key {} in JWK Set: `{member}` is missing or is not valid base64url", .id.as_deref().unwrap_or("without a `kid`"))]
-    InvalidKey { id: Option<String>, member: &'static str },
+    #[error("invalid key {} in JWK Set: {problem}", .id.as_deref().unwrap_or("without a `kid`"))]
+    InvalidKey { id: Option<String>, problem: String },
 }
 
 #[derive(Debug, Deserialize)]
@@ -201,11 +205,24 @@ impl JwtValidator {
             return Err(KeySetError::TooManyKeys(set.keys.len()));
         }
         let algorithms = settings.algorithms.clone();
-        let keys =
-            set.keys.iter().filter_map(|jwk| VerificationKey::of(jwk, &algorithms)).collect::<Result<Vec<_>, _>>()?;
+        let mut keys = Vec::new();
+        let mut errors = Vec::new();
+        for jwk in &set.keys {
+            match VerificationKey::of(jwk, &algorithms) {
+                Ok(key) => keys.extend(key),
+                Err(problem) => {
+                    errors.push(KeySetError::InvalidKey { id: jwk["kid"].as_str().map(str::to_owned), problem });
+                }
+            }
+        }
         if keys.is_empty() {
             let algorithms = algorithms.iter().map(|algorithm| format!("{algorithm:?}")).collect();
-            return Err(KeySetError::NoUsableKey { algorithms });
+            return Err(errors.pop().unwrap_or(KeySetError::NoUsableKey { algorithms }));
+        }
+        // Rejecting the whole set would keep its predecessor in use, along with any keys that have been withdrawn since
+        // (RFC 7517, section 5).
+        for error in errors {
+            tracing::warn!("ignoring {error}");
         }
         Ok(Self {
             keys,
@@ -308,11 +325,14 @@ impl VerificationKey {
     }
 
     /// Converts a JWK. Returns `None` if it is not a signing key for one of the `accepted` algorithms.
-    fn of(jwk: &Jwk, accepted: &[TokenAlgorithm]) -> Option<Result<Self, KeySetError>> {
+    fn of(jwk: &Value, accepted: &[TokenAlgorithm]) -> Result<Option<Self>, String> {
         use TokenAlgorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
 
-        if jwk.r#use.as_deref().is_some_and(|usage| usage != "sig") {
-            return None;
+        let jwk = Jwk::deserialize(jwk).map_err(|error| error.to_string())?;
+        if jwk.r#use.as_deref().is_some_and(|usage| usage != "sig")
+            || jwk.key_ops.as_ref().is_some_and(|operations| !operations.iter().any(|it| it == "verify"))
+        {
+            return Ok(None);
         }
         let mut algorithms = match (jwk.kty.as_str(), jwk.crv.as_deref()) {
             ("RSA", _) => vec![RS256, RS384, RS512, PS256, PS384, PS512],
@@ -320,29 +340,37 @@ impl VerificationKey {
             ("EC", Some("P-384")) => vec![ES384],
             ("OKP", Some("Ed25519")) => vec![EdDSA],
             // This also skips symmetric keys, since anyone who can verify with one can also forge tokens.
-            _ => return None,
+            _ => return Ok(None),
         };
         algorithms.retain(|algorithm| accepted.contains(algorithm));
         if let Some(declared) = &jwk.alg {
             algorithms.retain(|algorithm| Some(*algorithm) == parse_algorithm(declared));
         }
         if algorithms.is_empty() {
-            return None;
+            return Ok(None);
         }
-        Some(PublicKey::of(jwk).map(|key| Self { id: jwk.kid.clone(), algorithms, key }))
+        let key = PublicKey::of(&jwk)?;
+        Ok(Some(Self { id: jwk.kid, algorithms, key }))
     }
 }
 
 impl PublicKey {
-    fn of(jwk: &Jwk) -> Result<Self, KeySetError> {
-        let decode = |member: &'static str, value: &Option<String>| {
-            let bytes = value.as_ref().and_then(|value| BASE64URL_NOPAD.decode(value.as_bytes()).ok());
-            bytes.ok_or_else(|| KeySetError::InvalidKey { id: jwk.kid.clone(), member })
+    fn of(jwk: &Jwk) -> Result<Self, String> {
+        let decode = |member: &str, value: &Option<String>| {
+            let text = value.as_deref().ok_or_else(|| format!("`{member}` is missing"))?;
+            let bytes = BASE64URL_NOPAD.decode(text.trim_end_matches('=').as_bytes());
+            bytes.map_err(|_| format!("`{member}` is not valid base64url"))
         };
         // Some issuers add a zero byte in front of the modulus (RFC 7518, section 6.3.1.1).
-        let trim = |number: Vec<u8>| number.into_iter().skip_while(|byte| *byte == 0).collect();
+        let trim = |number: Vec<u8>| -> Vec<u8> { number.into_iter().skip_while(|byte| *byte == 0).collect() };
         Ok(match jwk.kty.as_str() {
-            "RSA" => Self::Rsa { modulus: trim(decode("n", &jwk.n)?), exponent: trim(decode("e", &jwk.e)?) },
+            "RSA" => {
+                let modulus = trim(decode("n", &jwk.n)?);
+                if modulus.len() < MIN_MODULUS_SIZE {
+                    return Err(format!("the modulus has {} bits, but at least 2048 are required", 8 * modulus.len()));
+                }
+                Self::Rsa { modulus, exponent: trim(decode("e", &jwk.e)?) }
+            }
             // The byte 4 marks an uncompressed point (SEC 1, section 2.3.3).
             "EC" => Self::Point([vec![4], decode("x", &jwk.x)?, decode("y", &jwk.y)?].concat()),
             _ => Self::Point(decode("x", &jwk.x)?),

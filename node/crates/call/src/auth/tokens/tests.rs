@@ -203,6 +203,25 @@ fn every_algorithm_verifies_tokens_of_another_library() {
 }
 
 #[test]
+fn malformed_key_does_not_disable_the_rest_of_the_set() {
+    let issuer = Issuer::new("1");
+    let mut padded = issuer.jwk();
+    padded["x"] = format!("{}=", padded["x"].as_str().unwrap()).into();
+    let short = json!({ "kty": "RSA", "n": BASE64URL_NOPAD.encode(&[255; 128]), "e": "AQAB" });
+    let settings = JwtSettings { algorithms: vec![TokenAlgorithm::ES256, TokenAlgorithm::RS256], ..settings() };
+    for (malformed, problem) in [
+        (json!({ "kty": "RSA", "x5c": ["AA"] }), "`n` is missing"),
+        (json!({ "kid": "2" }), "missing field `kty`"),
+        (short, "1024 bits"),
+    ] {
+        let error = JwtValidator::new(&set(std::slice::from_ref(&malformed)), &settings).unwrap_err();
+        assert!(error.to_string().contains(problem), "{error}");
+        let tokens = JwtValidator::new(&set(&[malformed, padded.clone()]), &settings).unwrap();
+        tokens.check(&issuer.token(&claims(&json!({}))), NOW).unwrap();
+    }
+}
+
+#[test]
 fn jwk_set_without_a_usable_key_is_rejected() {
     let jwk = Issuer::new("1").jwk();
     let changed = |key: &str, value: Value| {
@@ -214,6 +233,7 @@ fn jwk_set_without_a_usable_key_is_rejected() {
     assert!(fault(b"no json").contains("JWK Set"));
     assert!(fault(&set(&[])).contains("no signing key"));
     assert!(fault(&changed("use", json!("enc"))).contains("no signing key"));
+    assert!(fault(&changed("key_ops", json!(["encrypt"]))).contains("no signing key"));
     assert!(fault(&changed("alg", json!("ES384"))).contains("no signing key"));
     assert!(fault(&set(&[json!({ "kty": "oct", "k": "c2VjcmV0", "alg": "HS256" })])).contains("no signing key"));
     assert!(fault(&changed("y", json!("?"))).contains("invalid key 1 in JWK Set: `y`"));
