@@ -107,6 +107,28 @@ impl<'a> EntityTransaction<'a> {
         Ok(Self { entities, cell, locked, entity, is_purge: false })
     }
 
+    /// Checks that the reminders which this transaction has added call the entity's own module.
+    ///
+    /// Older ones are exempt, since their service may only be missing from this version. An expiry calls no method.
+    #[inline]
+    pub(crate) fn check_reminders(&self) -> Result<(), Status> {
+        for reminder in self.entity.reminders() {
+            let is_old = self.locked.iter().flat_map(|entity| entity.reminders()).any(|old| old.id == reminder.id);
+            if is_old || reminder.is_expiry() {
+                continue;
+            }
+            let module = self.entities.context.module().module();
+            if self.entities.context.channel().module_of(&reminder.method) != Some(module) {
+                return Err(Status::internal(format!(
+                    "invalid reminder `{}`: `{}` is not a method of module `{module}`; to call another module later, \
+                     pass the call to `Outbox::send`",
+                    reminder.name, reminder.method
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Commits the transaction and sends its broadcasts.
     ///
     /// # Errors

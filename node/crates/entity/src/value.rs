@@ -312,7 +312,8 @@ impl<T: ?Sized> Entity<T> {
     /// Schedules a [`Reminder`] that calls one of this entity's methods at a later time.
     ///
     /// Any existing reminder with the same name is replaced. Reminders are stored as part of the entity, so they move
-    /// with it and are exactly as durable as its state.
+    /// with it and are exactly as durable as its state. If the reminder's method belongs to another module, the calling
+    /// method fails with `INTERNAL` and is rolled back.
     ///
     /// # Errors
     ///

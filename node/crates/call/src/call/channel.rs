@@ -110,6 +110,12 @@ impl Channel {
         self.may_call(self.table.find(path)?, path)
     }
 
+    /// Returns the name of the module that provides the service in `path`.
+    #[doc(hidden)]
+    pub fn module_of(&self, path: &str) -> Option<&str> {
+        Some(self.table.find(path).ok()?.module().module())
+    }
+
     /// Returns `true` if the program is known not to have the given method.
     ///
     /// A service without descriptors is assumed to have every method.

@@ -417,6 +417,7 @@ impl EntityTurn<'_> {
         let Self { visit, mut transaction, origin, mut running } = self;
         // The method has returned, so it can no longer be interrupted.
         running.0 = None;
+        let result = transaction.check_reminders().and(result);
         if !commits(&result) {
             // An error can reveal the state just as well as a response can.
             transaction.roll_back().await.map_err(CallError::into_sourced_status)?;

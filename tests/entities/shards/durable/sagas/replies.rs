@@ -264,7 +264,8 @@ async fn reply_reaches_only_the_entity_that_sent_the_call() {
 
     let own = SenderCall::send(&Plan { key: REMINDING.to_owned(), ..Plan::default() }).typed::<Task, Receipt, 0>();
     steps.send(REMINDING, [own.clone()]).await;
-    for call in [replied(own.clone()), own.clone().within(HOUR), own.unordered()] {
+    let other_module = LedgerCall::apply(&task_in(REMINDING, "foreign"));
+    for call in [replied(own.clone()), own.clone().within(HOUR), own.unordered(), other_module] {
         let status = steps.try_send(REMINDING, [call]).await.unwrap_err();
         assert!(status.message().contains("reminder"), "{status}");
     }

@@ -218,7 +218,7 @@ impl SavedReminder {
         self.id == other.id && self.due_ms == other.due_ms
     }
 
-    pub(super) fn is_expiry(&self) -> bool {
+    pub(crate) fn is_expiry(&self) -> bool {
         self.method.is_empty()
     }
 
