@@ -284,7 +284,7 @@ impl CallError {
             Self::InvalidKey { .. } => (Code::InvalidArgument, NO, headers::INVALID_KEY),
             Self::UnknownEncoding(_) => (Code::Unimplemented, NO, "unknown-encoding"),
             Self::InvalidCallId { .. } => (Code::InvalidArgument, NO, "invalid-call-id"),
-            Self::InvalidIdempotencyKey { .. } => (Code::InvalidArgument, NO, "invalid-idempotency-key"),
+            Self::InvalidIdempotencyKey { .. } => (Code::InvalidArgument, NO, headers::INVALID_IDEMPOTENCY_KEY),
             Self::IdempotencyKeyReused => (Code::InvalidArgument, NO, headers::IDEMPOTENCY_KEY_REUSED),
             // The codes for the next three errors are prescribed by the gRPC status code documentation.
             Self::RequestTooLarge { .. } => (Code::ResourceExhausted, NO, "request-too-large"),

@@ -162,6 +162,8 @@ pub(crate) const INVALID_INDEX_VALUE: &str = "invalid-index-value";
 pub const ENTITY_DELETED: &str = "entity-deleted";
 /// Reason code used when a request's key is missing, empty or too long.
 pub(crate) const INVALID_KEY: &str = "invalid-key";
+/// Reason code used when a request has a malformed idempotency key.
+pub(crate) const INVALID_IDEMPOTENCY_KEY: &str = "invalid-idempotency-key";
 /// Reason code used when an idempotency key was already used for a different request.
 pub(crate) const IDEMPOTENCY_KEY_REUSED: &str = "idempotency-key-reused";
 

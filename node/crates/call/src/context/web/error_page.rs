@@ -73,6 +73,10 @@ impl axum::response::IntoResponse for Error {
     }
 }
 
+/// Reasons whose messages only describe a part of the request, which usually comes from the user.
+const INVALID_INPUT: [&str; 3] =
+    [headers::INVALID_KEY, headers::INVALID_IDEMPOTENCY_KEY, headers::IDEMPOTENCY_KEY_REUSED];
+
 /// Converts a status into the response that [`Error`] describes.
 pub fn error(status: Status) -> Response<String> {
     let reason = status.metadata().as_ref().get(keys::REASON);
@@ -83,8 +87,8 @@ pub fn error(status: Status) -> Response<String> {
         Some(b"headers-too-large") => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
         _ => http_status(status.code()),
     };
-    // The message for an invalid key only names a field of the request, which usually comes from the user.
-    let text = if is_safe_to_expose(&status) || reason.is_some_and(|reason| reason == headers::INVALID_KEY) {
+    let is_invalid_input = reason.is_some_and(|reason| INVALID_INPUT.iter().any(|known| reason == known));
+    let text = if is_safe_to_expose(&status) || is_invalid_input {
         status.message()
     } else if reason.is_some_and(|reason| reason == headers::UNIQUE_VIOLATION) {
         // The user has caused this error, but its message names an index.
@@ -130,5 +134,18 @@ fn log(status: &Status, http: StatusCode) {
         tracing::warn!(status = http.as_u16(), error = status.message(), "web request failed");
     } else {
         tracing::debug!(status = http.as_u16(), error = status.message(), "web request failed");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::context::error::CallError;
+
+    #[test]
+    fn client_learns_what_is_wrong_with_its_idempotency_key() {
+        let page = |cause: CallError| error(cause.into()).into_body();
+        assert!(page(CallError::IdempotencyKeyReused).contains("already used for a different request"));
+        assert!(page(CallError::InvalidIdempotencyKey { max: 255 }).contains("`Idempotency-Key`"));
     }
 }
