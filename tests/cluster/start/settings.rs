@@ -41,6 +41,7 @@ fn unknown_setting_error_has_location_and_suggestion() {
 
     let text = config_error(&variable("OUTPOST_INGRESS__LISTN", "127.0.0.1:0"));
     assert_contains_all(&text, &["OUTPOST_INGRESS__LISTN", "`ingress.listn`", "did you mean `ingress.listen`?"]);
+    assert_contains_all(&config_error(&variable("OUTPOST_LOG_FILTER", "warn")), &["`OUTPOST_LOG__FILTER`"]);
     let text = config_error(&variable("OUTPOST_NONSENSE", "1"));
     assert_contains_all(&text, &["OUTPOST_NONSENSE", "`nonsense`"]);
 }

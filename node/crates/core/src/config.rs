@@ -667,7 +667,7 @@ pub enum ConfigError {
         problem: String,
     },
     /// A key does not match any known setting.
-    #[error("{origin}: unknown setting `{key}`{}", suggested(.suggestion))]
+    #[error("{origin}: unknown setting `{key}`{}", suggested(.suggestion, .origin))]
     Unknown {
         /// The source that set the key.
         origin: Origin,
@@ -690,8 +690,12 @@ pub enum ConfigError {
     },
 }
 
-fn suggested(suggestion: &Option<String>) -> String {
-    suggestion.as_ref().map(|key| format!("; did you mean `{key}`?")).unwrap_or_default()
+fn suggested(suggestion: &Option<String>, origin: &Origin) -> String {
+    let Some(key) = suggestion else { return String::new() };
+    match origin {
+        Origin::Environment(_) => format!("; did you mean `{key}`? Its variable is `{}`", layers::variable_of(key)),
+        _ => format!("; did you mean `{key}`?"),
+    }
 }
 
 fn shown(value: &Option<String>) -> String {

@@ -16,6 +16,11 @@ use toml::{
 use super::{ConfigError, DeserializeError};
 
 const PREFIX: &str = "OUTPOST_";
+
+/// Returns the environment variable that sets `key`.
+pub(super) fn variable_of(key: &str) -> String {
+    format!("{PREFIX}{}", key.to_ascii_uppercase().replace('-', "_").replace('.', "__"))
+}
 /// `OUTPOST_*` variables that are not settings. `OUTPOST_CONFIG` selects the configuration file, and the rest are read
 /// by the `outpost` CLI.
 const RESERVED_VARIABLES: [&str; 5] = ["CONFIG", "NODE", "CONTEXT", "CONTEXTS", "TOKEN_FILE"];
