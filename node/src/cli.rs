@@ -85,7 +85,6 @@ Exit codes:
   4      Another process took over the node name
   5      Gossip or the placement log terminated
   6      A module was stuck
-  7      Shut down, but failed to save some state
   128+N  Received signal N during startup, or as a second signal during shutdown";
 
 #[derive(Debug, Subcommand)]
