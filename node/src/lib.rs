@@ -184,8 +184,8 @@ pub mod prelude {
     pub use tonic::Status;
 
     pub use crate::{
-        App, Broadcast, Collection, Config, Context, Entity, Index, JobQueue, Module, Outbox, Outcome, Queries, Reply,
-        Shards, Topic, web,
+        App, Broadcast, Collection, Config, Context, Cron, Entity, Index, JobQueue, Module, Outbox, Outcome, Queries,
+        Reply, Shards, StateClass, Topic, WithServices, web,
     };
     pub use outpost_core::BoxError;
 }

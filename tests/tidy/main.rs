@@ -138,7 +138,7 @@ fn placement_depends_on_no_runtime_and_no_random_source() {
 /// If a code block starts with a file name comment, each of its paragraphs must appear in that file.
 #[test]
 fn code_quoted_in_docs_exists_in_the_sources() {
-    let pages = [("state", 2), ("testing", 7), ("shards", 1), ("entities", 3), ("events", 4)];
+    let pages = [("state", 2), ("testing", 7), ("shards", 1), ("entities", 4), ("events", 4)];
     let pages = pages.map(|(name, count)| (format!("docs/{name}.md"), count));
     for (path, count) in pages {
         let page = read(&path);

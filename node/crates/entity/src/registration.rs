@@ -64,6 +64,7 @@ impl<M, H> WithServices<M, H> {
     label = "this returns a `{Self}`",
     note = "implement the generated `KeyedFoo` trait, which requires `option (outpost.v1.entities) = true;` on service \
          `Foo`",
+    note = "`WithServices` lists handles, as in `WithServices<Shop, (CartHandle, WishlistHandle)>`",
     note = "the constructor can also be async, or return a `Result<_, E>` where `E: Into<outpost::BoxError>`"
 )]
 pub trait IntoEntityService<K>: Send + 'static {
