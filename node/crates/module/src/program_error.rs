@@ -12,7 +12,7 @@ pub enum ProgramError {
     /// Two modules have the same name.
     #[error("duplicate module name `{0}`; each module must have a unique name")]
     DuplicateName(ModuleName),
-    /// The same service is provided by two modules, or twice by one module.
+    /// Two modules provide the same service, or one module provides it twice.
     #[error("module `{second}` provides service `{service}`, which is already provided by module `{first}`")]
     DuplicateService {
         /// The fully qualified service name.
@@ -22,7 +22,7 @@ pub enum ProgramError {
         /// The module that was registered later.
         second: ModuleName,
     },
-    /// The same option was set twice with different values.
+    /// A module sets the same option twice, with different values.
     #[error(
         "module `{module}` has conflicting options `{first}` and `{second}`; remove one or merge them into a single \
          call"
