@@ -113,12 +113,12 @@ impl<'a> EntityTransaction<'a> {
     #[inline]
     pub(crate) fn check_reminders(&self) -> Result<(), Status> {
         for reminder in self.entity.reminders() {
-            let is_old = self.locked.iter().flat_map(|entity| entity.reminders()).any(|old| old.id == reminder.id);
-            if is_old || reminder.is_expiry() {
+            let module = self.entities.context.module().module();
+            if reminder.is_expiry() || self.entities.context.channel().module_of(&reminder.method) == Some(module) {
                 continue;
             }
-            let module = self.entities.context.module().module();
-            if self.entities.context.channel().module_of(&reminder.method) != Some(module) {
+            let is_old = self.locked.iter().flat_map(|entity| entity.reminders()).any(|old| old.id == reminder.id);
+            if !is_old {
                 return Err(Status::internal(format!(
                     "invalid reminder `{}`: `{}` is not a method of module `{module}`; to call another module later, \
                      pass the call to `Outbox::send`",
