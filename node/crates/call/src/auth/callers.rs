@@ -105,6 +105,7 @@ impl CallingModule {
 }
 
 /// The source of the keys that verify tokens.
+#[derive(Debug, Clone)]
 enum TokenKeys {
     File(Arc<FileValue<JwtValidator>>),
     Issuer(Arc<IssuerKeys>),
@@ -128,11 +129,19 @@ impl TokenKeys {
             Self::Issuer(keys) => keys.validator().as_ref().ok_or(JwtError::Signature)?.check(token, now()),
         }
     }
+}
 
-    fn reloadable(&self) -> Arc<dyn Reloadable> {
+impl Reloadable for TokenKeys {
+    fn reload(&self) {
+        if let Self::File(keys) = self {
+            keys.reload();
+        }
+    }
+
+    fn fault(&self) -> Option<String> {
         match self {
-            Self::File(keys) => Arc::clone(keys) as _,
-            Self::Issuer(keys) => Arc::clone(keys) as _,
+            Self::File(keys) => keys.fault().or_else(|| keys.now().fault()),
+            Self::Issuer(keys) => keys.fault().or_else(|| keys.validator().as_ref()?.fault()),
         }
     }
 }
@@ -217,7 +226,8 @@ impl CallPolicy {
     /// Returns the files to watch for changes.
     pub fn watched_files(&self) -> impl Iterator<Item = Arc<dyn Reloadable>> {
         let policy = self.0.policy.clone().map(|policy| policy as Arc<dyn Reloadable>);
-        policy.into_iter().chain(self.0.tokens.as_ref().map(TokenKeys::reloadable))
+        let tokens = self.0.tokens.clone().map(|tokens| Arc::new(tokens) as Arc<dyn Reloadable>);
+        policy.into_iter().chain(tokens)
     }
 
     /// Returns the token keys if they are fetched from the issuer. The caller must load them and keep them fresh.

@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use outpost_core::{config::JwtSettings, debug_fields};
-use outpost_security::{TrustError, files::Reloadable};
+use outpost_security::TrustError;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::{
@@ -156,6 +156,11 @@ impl IssuerKeys {
         })
     }
 
+    /// Returns the error from the last fetch, if it failed.
+    pub(super) fn fault(&self) -> Option<String> {
+        self.fault.lock().clone()
+    }
+
     fn set_fault(&self, fault: Option<String>) {
         let mut current = self.fault.lock();
         if let Some(error) = &fault
@@ -209,12 +214,6 @@ impl IssuerKeys {
         get(url, self.settings.allow_plaintext)
             .await
             .map_err(|error| FetchError::Request { url: url.to_owned(), error })
-    }
-}
-
-impl Reloadable for IssuerKeys {
-    fn fault(&self) -> Option<String> {
-        self.fault.lock().clone()
     }
 }
 

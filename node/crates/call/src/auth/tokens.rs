@@ -4,7 +4,12 @@
 //! each key is only used with the algorithms it is intended for. Valid tokens are cached, because verifying a signature
 //! takes longer than a typical call.
 
-use std::{fmt, num::NonZeroUsize, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    num::NonZeroUsize,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use data_encoding::BASE64URL_NOPAD;
 use lru::LruCache;
@@ -32,6 +37,10 @@ const CACHE_CAPACITY: NonZeroUsize = NonZeroUsize::new(10_000).expect("the capac
 /// Validates JWTs against the configured keys, issuer and audiences.
 pub struct JwtValidator {
     keys: Vec<VerificationKey>,
+    /// Errors for the malformed keys of the set, which are skipped.
+    invalid_keys: Vec<KeySetError>,
+    /// Error for the first malformed key that a token has named. Until then, such a key is harmless.
+    fault: OnceLock<String>,
     issuer: String,
     audiences: Vec<String>,
     algorithms: Vec<TokenAlgorithm>,
@@ -221,11 +230,13 @@ impl JwtValidator {
         }
         // Rejecting the whole set would keep its predecessor in use, along with any keys that have been withdrawn since
         // (RFC 7517, section 5).
-        for error in errors {
+        for error in &errors {
             tracing::warn!("ignoring {error}");
         }
         Ok(Self {
             keys,
+            invalid_keys: errors,
+            fault: OnceLock::new(),
             issuer: settings.issuer.clone(),
             audiences: settings.audiences.clone(),
             algorithms,
@@ -263,6 +274,11 @@ impl JwtValidator {
         !self.keys.iter().any(|key| key.fits(&header, algorithm))
     }
 
+    /// Returns an error message if tokens have been rejected because their signing key is malformed.
+    pub(super) fn fault(&self) -> Option<String> {
+        self.fault.get().cloned()
+    }
+
     fn allowed_algorithm(&self, header: &Header) -> Option<TokenAlgorithm> {
         parse_algorithm(&header.alg).filter(|algorithm| self.algorithms.contains(algorithm))
     }
@@ -277,6 +293,11 @@ impl JwtValidator {
             if key.key.verifies(algorithm, message.as_bytes(), &signature) {
                 let (_, payload) = message.split_once('.').ok_or(JwtError::Malformed)?;
                 return self.read(decode_json(payload).ok_or(JwtError::Claims)?);
+            }
+        }
+        for error in &self.invalid_keys {
+            if matches!(error, KeySetError::InvalidKey { id, .. } if *id == header.kid) {
+                self.fault.get_or_init(|| format!("{error}; tokens signed with this key are rejected"));
             }
         }
         Err(JwtError::Signature)

@@ -59,6 +59,27 @@ fn truncated_policy_is_rejected_and_the_previous_one_stays_in_effect() {
 }
 
 #[test]
+fn malformed_key_is_reported_once_a_token_needs_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let (policy, issuer) = load(dir.path(), "", AuthMode::Enforce);
+    let next = Issuer::new("2");
+    let mut malformed = next.jwk();
+    malformed["x"] = "?".into();
+    fs::write(dir.path().join("keys.json"), json!({ "keys": [issuer.jwk(), malformed] }).to_string()).unwrap();
+    let keys = policy.watched_files().last().unwrap();
+    keys.reload();
+    keys.reload();
+    let accepts = |issuer: &Issuer| policy.client(&headers(&[&format!("Bearer {}", good(issuer))]), None).is_ok();
+
+    assert!(accepts(&issuer));
+    assert!(!accepts(&Issuer::new("3")));
+    assert_eq!(keys.fault(), None);
+
+    assert!(!accepts(&next));
+    assert!(keys.fault().unwrap().contains("invalid key 2 in JWK Set"));
+}
+
+#[test]
 fn client_is_identified_by_token_and_certificate() {
     let dir = tempfile::tempdir().unwrap();
     let (policy, issuer) = load(dir.path(), "", AuthMode::Enforce);
