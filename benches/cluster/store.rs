@@ -46,7 +46,9 @@ impl Engine<'_> {
         match self {
             Self::Sqlite(dir) => format!("sqlite:{}/{}.db", dir.display(), rand::random::<u32>()),
             Self::Postgres(server) => {
-                server.sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public AUTHORIZATION shop").await;
+                server
+                    .sql("DROP SCHEMA IF EXISTS outpost, public CASCADE; CREATE SCHEMA public AUTHORIZATION shop")
+                    .await;
                 server.url()
             }
         }

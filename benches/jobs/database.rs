@@ -23,7 +23,7 @@ pub(crate) struct Database {
 impl Database {
     pub(crate) async fn start() -> Self {
         let server = Postgres::with("").await;
-        let connected = tokio_postgres::connect(&server.url(), NoTls).await;
+        let connected = tokio_postgres::connect(&server.session_url(), NoTls).await;
         let (client, connection) = connected.expect("failed to connect to PostgreSQL");
         Self { client, _connection: JoinSet::from_iter([connection]), server }
     }

@@ -31,7 +31,7 @@ impl Database {
     }
 
     async fn connect_to(&mut self, port: u16) -> Client {
-        let url = self.server.url_at(port);
+        let url = self.server.session_url_at(port);
         let (client, connection) = tokio_postgres::connect(&url, NoTls).await.expect("failed to connect to PostgreSQL");
         self.connections.spawn(connection);
         client

@@ -65,7 +65,7 @@ impl Database {
     /// Starts a dedicated PostgreSQL server with default settings.
     pub(crate) async fn postgres() -> Self {
         let server = Postgres::with("").await;
-        let connected = tokio_postgres::connect(&server.url(), NoTls).await;
+        let connected = tokio_postgres::connect(&server.session_url(), NoTls).await;
         let (client, connection) = connected.expect("failed to connect to PostgreSQL");
         Self::Postgres(Box::new(PostgresDatabase { client, _connection: JoinSet::from_iter([connection]), server }))
     }

@@ -167,7 +167,7 @@ async fn node_with_wrong_secret_or_name_does_not_write_to_the_database() {
     }
 
     // This is the procedure from docs/deployment.md.
-    database.sql("UPDATE outpost_cluster SET secret_id = '', addresses = ''").await;
+    database.sql("UPDATE outpost.outpost_cluster SET secret_id = '', addresses = ''").await;
     deployment.set("OUTPOST_CLUSTER__SECRET", OTHER_SECRET);
     let heir = deployment.start(1).await[0];
     assert_eq!(deployment.get(heir, "ada").await.unwrap(), 7);

@@ -176,7 +176,7 @@ fn fence(epoch: u64) -> Fence {
     Fence::detached("ledger", "blue", epoch).unwrap()
 }
 
-/// Opens the ledger's store without a node. The fence table, which a node would normally create, is created here.
+/// Opens the ledger's store without a node. The fence table exists, but is empty.
 async fn ledger_store(database: &Postgres) -> LedgerStore {
     database.sql(&format!("SET ROLE shop; {}", Dialect::Postgres.table())).await;
     LedgerStore::new(&database.url(), Topic::detached()).unwrap()

@@ -103,7 +103,7 @@ class Postgres(Server):
     def lock_wallet(self, owner):
         """Blocks commits to a wallet until the context exits."""
         with subprocess.Popen(psql(self.host), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as session:
-            lock = f"SELECT FROM outpost_entities WHERE key = '{owner}' FOR UPDATE"
+            lock = f"SELECT FROM outpost.outpost_entities WHERE key = '{owner}' FOR UPDATE"
             session.stdin.write(f"BEGIN; SET LOCAL lock_timeout = '10s'; SELECT count(*) FROM ({lock}) AS locked;\n")
             session.stdin.flush()
             check(session.stdout.readline() == "1\n", f"failed to lock wallet {owner}")

@@ -98,7 +98,7 @@ class Cluster:
 
 
 def stored_balances(server):
-    query = "SELECT json_object_agg(convert_from(key, 'UTF8'), state::json->'free') FROM outpost_entities"
+    query = "SELECT json_object_agg(convert_from(key, 'UTF8'), state::json->'free') FROM outpost.outpost_entities"
     return json.loads(server.sql(query))
 
 
@@ -137,7 +137,7 @@ class Load:
         self.owners = [f"wallet-{number}" for number in range(WALLETS)]
         cluster.call_each(self.owners, "Deposit", cents=OPENING_BALANCE)
         unused = collections.defaultdict(list)
-        for row in primary.sql("SELECT convert_from(key, 'UTF8'), hash FROM outpost_entities").splitlines():
+        for row in primary.sql("SELECT convert_from(key, 'UTF8'), hash FROM outpost.outpost_entities").splitlines():
             owner, key_hash = row.split("|")
             # Shards divide the 16-bit hash range evenly.
             unused[cluster.placement[int(key_hash) * len(cluster.placement) >> 16]].append(owner)

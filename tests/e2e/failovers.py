@@ -110,7 +110,7 @@ class Trial:
         check(moved == 0, f"{moved} shards moved to another node")
 
     def _check_recovered(self, primary):
-        stored = int(primary.sql("SELECT count(*) FROM outpost_outbox"))
+        stored = int(primary.sql("SELECT count(*) FROM outpost.outpost_outbox"))
         deliveries = json.loads(self.cluster.outpost("delivery", "list", "-o", "json"))
         listed = sum(backlog["waiting"] for backlog in deliveries["backlogs"])
         check(stored == listed == 0, f"the outbox holds {stored} entries, and the CLI shows {listed} waiting")

@@ -23,6 +23,8 @@ use crate::ports;
 
 /// UID of the `nobody` user, needed because PostgreSQL and PgBouncer refuse to run as root.
 const NOBODY: u32 = 65534;
+/// URL option that lets a test use the store's tables without naming their schema, as it would on SQLite.
+const STORE_ON_PATH: &str = "options=-csearch_path%3Dpublic,outpost";
 
 /// A database that is owned by the unprivileged `shop` role.
 #[derive(Debug)]
@@ -268,6 +270,18 @@ impl Postgres {
         self.url_at(self.port)
     }
 
+    /// Returns a URL for a test's own session, which has the store's tables in its search path. Don't give it to a node.
+    #[must_use]
+    pub fn session_url(&self) -> String {
+        self.session_url_at(self.port)
+    }
+
+    /// Like [`Self::session_url`], but for a proxy on the given port.
+    #[must_use]
+    pub fn session_url_at(&self, port: u16) -> String {
+        format!("{}?{STORE_ON_PATH}", self.url_at(port))
+    }
+
     /// Returns the URL of the database behind a proxy on the given port.
     #[must_use]
     pub fn url_at(&self, port: u16) -> String {
@@ -296,7 +310,7 @@ impl Postgres {
     }
 
     async fn as_admin(&self, database: &str, statements: &str) -> Result<Vec<String>, String> {
-        query(&format!("postgres://admin@127.0.0.1:{}/{database}", self.port), statements).await
+        query(&format!("postgres://admin@127.0.0.1:{}/{database}?{STORE_ON_PATH}", self.port), statements).await
     }
 }
 

@@ -64,7 +64,7 @@ impl LedgerStore {
         Ok(Self { pool: config.create_pool(Some(Runtime::Tokio1), NoTls)?, posted })
     }
 
-    /// Raises the fence to take over the table, and creates the table if it does not exist.
+    /// Raises the fence to take over the ledger, and creates the tables if they do not exist.
     ///
     /// Entries written by previous owners are retained, but any further writes from those owners are rejected.
     ///
@@ -72,6 +72,7 @@ impl LedgerStore {
     /// Returns an error if an owner with a higher epoch has already raised the fence, or if a query fails.
     pub async fn raise(&self, fence: &Fence) -> Result<(), StoreError> {
         let mut client = self.pool.get().await?;
+        client.batch_execute(Dialect::Postgres.table()).await?;
         client.batch_execute(&fence.raise(Dialect::Postgres)).await?;
         let transaction = client.transaction().await?;
         check_fence(&transaction, fence).await?;

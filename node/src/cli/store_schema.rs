@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use outpost_core::config::SchemaName;
 use outpost_store::migrations::{MIGRATIONS, postgres_script};
 
 use super::print;
@@ -22,6 +23,9 @@ pub(super) struct StoreSchemaArgs {
     /// Also grant this role the privileges that a node needs. The name is case-sensitive, as in `store.url`.
     #[arg(long, value_name = "ROLE", value_parser = role)]
     grant: Option<String>,
+    /// The schema that holds the store. Must match `store.schema`.
+    #[arg(long, value_name = "NAME", default_value_t)]
+    schema: SchemaName,
 }
 
 /// Error returned when the argument of `--grant` is not a valid role name.
@@ -47,23 +51,21 @@ fn role(name: &str) -> Result<String, RoleError> {
 }
 
 pub(super) fn run(args: &StoreSchemaArgs) -> ExitCode {
-    let migrations = postgres_script(MIGRATIONS);
+    let schema = &args.schema;
+    let migrations = postgres_script(MIGRATIONS, schema);
     let version = MIGRATIONS.len();
-    let grants = args.grant.as_ref().map(|role| grants(&migrations, role)).unwrap_or_default();
+    let grants = args.grant.as_ref().map(|role| grants(&migrations, schema, role)).unwrap_or_default();
     print(&format!(
         "-- Creates the Outpost store, or migrates it to schema version {version}.\n\
-         -- Run this script in the application's database, with the same `search_path` as the application.\n\
+         -- Run this script in the application's database.\n\
          -- Migrations that have already been applied are skipped, so it is safe to run it again.\n\
          BEGIN;\n\n{migrations}{grants}\nCOMMIT;\n"
     ))
 }
 
 /// Returns statements that let `role` use everything that `migrations` creates, and nothing else in the schema.
-fn grants(migrations: &str, role: &str) -> String {
-    // The schema depends on the `search_path`, so its name is only known when the script runs.
-    let mut script = format!(
-        "\nDO $$ BEGIN EXECUTE format('GRANT USAGE ON SCHEMA %I TO %I', current_schema(), '{role}'); END $$;\n"
-    );
+fn grants(migrations: &str, schema: &SchemaName, role: &str) -> String {
+    let mut script = format!("\nGRANT USAGE ON SCHEMA \"{schema}\" TO \"{role}\";\n");
     for (kind, privileges) in
         [("TABLE", "SELECT, INSERT, UPDATE, DELETE"), ("SEQUENCE", "USAGE, SELECT"), ("FUNCTION", "EXECUTE")]
     {

@@ -145,7 +145,7 @@ fn runnables(
     if !unmatched.is_empty() {
         tracing::info!(details = unmatched.join("; "), "some events have no publisher or no subscriber");
     }
-    let dialect = store.map(|store| store.database.dialect());
+    let postgres_schema = store.and_then(|store| store.database.engine.schema());
     let modules = app.modules.iter().zip(&program.names).zip(&info.modules).enumerate();
     let runnable = modules.map(|(index, ((module, name), entry))| {
         let slots = module.services.iter().map(|service| {
@@ -153,7 +153,7 @@ fn runnables(
         });
         let shared = SharedValues::default();
         shared.get_or_insert_with(|| DeliveryPolicy::new(settings));
-        if let Some(routes) = subscribers::routes(module, app, program, dialect) {
+        if let Some(routes) = subscribers::routes(module, app, program, postgres_schema) {
             shared.get_or_insert_with(|| routes);
         }
         let runnable = ModuleRuntime {

@@ -67,10 +67,11 @@ fn sqlite(_: Option<PathBuf>) -> Result<StoreLocation, LocationError> {
 
 #[cfg(feature = "postgres")]
 fn postgres(settings: &Settings) -> Result<StoreLocation, LocationError> {
-    let server = outpost_postgres::PgServer::new(&settings.store)?;
+    let store = &settings.store;
+    let server = outpost_postgres::PgServer::new(store)?;
     Ok(StoreLocation {
         display_url: server.display_url(),
-        engine: Arc::new(outpost_postgres::PostgresEngine::new(server, settings.store.timeout.get())),
+        engine: Arc::new(outpost_postgres::PostgresEngine::new(server, store.schema.clone(), store.timeout.get())),
     })
 }
 

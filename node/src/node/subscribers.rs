@@ -7,9 +7,9 @@ use outpost_call::call::{
     channel::DeclaredCalls,
     shard::key_field::{KeyReader, ShardLookup},
 };
+use outpost_core::config::SchemaName;
 use outpost_entity::delivery::routes::OutboxRoutes;
 use outpost_proto::{admin::v1::Subscriber, id::ModuleName, options};
-use outpost_store::dialect::Dialect;
 
 use super::app::App;
 use crate::module::{Module, program::Program};
@@ -60,7 +60,12 @@ pub(crate) fn unmatched_events(app: &App) -> Vec<String> {
 }
 
 /// Returns the outbox routes for `module`, or `None` if it neither sends nor dispatches outbox entries.
-pub(super) fn routes(module: &Module, app: &App, program: &Program, dialect: Option<Dialect>) -> Option<OutboxRoutes> {
+pub(super) fn routes(
+    module: &Module,
+    app: &App,
+    program: &Program,
+    postgres_schema: Option<&SchemaName>,
+) -> Option<OutboxRoutes> {
     let (sender, name) = find_module(app, program, module.delivers_for.as_ref().unwrap_or(&module.name))?;
     if !sender.has_outbox() {
         return None;
@@ -100,7 +105,7 @@ pub(super) fn routes(module: &Module, app: &App, program: &Program, dialect: Opt
         queues: queues.map(|queue| (queue.method.clone(), Arc::clone(queue))).collect(),
         transactional,
         reply_fallbacks,
-        dialect,
+        postgres_schema: postgres_schema.cloned(),
     })
 }
 

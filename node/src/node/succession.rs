@@ -194,15 +194,15 @@ impl Succession {
         if !secret_id.is_empty() && !self.secret.accepts(secret_id) {
             return Err(StartError::Store(format!(
                 "the store at {location} belongs to a cluster with a different `cluster.secret` (secret ID {secret_id}, \
-                 but this node has {}); use that cluster's secret or another database. If the secret is lost or the \
-                 database is a copy, see \"Taking over a database\" in docs/deployment.md",
+                 but this node has {}); use that cluster's secret, or another database or `store.schema`. If the \
+                 secret is lost or the database is a copy, see \"Taking over a database\" in docs/deployment.md",
                 self.secret.id()
             )));
         }
         if !secret_id.is_empty() && *name != self.name {
             return Err(StartError::Store(format!(
                 "the store at {location} belongs to cluster `{name}`, but this node is configured for `{}`; set \
-                 `cluster.name = \"{name}\"` if the application was renamed, or use another database",
+                 `cluster.name = \"{name}\"` if the application was renamed, or use another database or `store.schema`",
                 self.name
             )));
         }

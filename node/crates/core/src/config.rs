@@ -17,6 +17,7 @@ mod external_and_pool;
 mod layers;
 pub mod platform;
 mod reader;
+mod schema_name;
 mod secret;
 pub mod seed;
 mod units;
@@ -33,6 +34,7 @@ use toml::{Table, Value};
 pub use external_and_pool::{ExternalSettings, PoolSettings, parse_external_address};
 pub use layers::{ConfigSources, Origin};
 use layers::{Layers, flatten, join};
+pub use schema_name::{SchemaName, SchemaNameError};
 pub use secret::Secret;
 pub use seed::{KubernetesService, Seed};
 pub use units::{ByteSize, HumanDuration, ListenAddr};
@@ -484,6 +486,8 @@ pub struct StoreSettings {
     /// Database URL, which may include a password. Use `postgres://USER@HOST/DATABASE`, or `sqlite:PATH` if all nodes
     /// run on one machine. Defaults to `store.db` in the node's data directory if empty.
     pub url: Secret,
+    /// The PostgreSQL schema that holds the store's tables and functions.
+    pub schema: SchemaName,
     /// Path to a file containing the PostgreSQL password. The file is read each time a connection is opened.
     pub password_file: Option<PathBuf>,
     /// Path to the certificate of the CA that signed the PostgreSQL server's. This is the default for `sslrootcert`.
@@ -499,6 +503,7 @@ impl Default for StoreSettings {
     fn default() -> Self {
         Self {
             url: Secret::default(),
+            schema: SchemaName::default(),
             password_file: None,
             ca_file: None,
             timeout: HumanDuration::seconds(5),

@@ -1,7 +1,8 @@
 //! Encodes a batch as arguments to one of the `outpost_commit` SQL functions, using one array per column.
 
-use std::{borrow::Cow, collections::BTreeMap, sync::LazyLock};
+use std::{borrow::Cow, collections::BTreeMap};
 
+use outpost_core::config::SchemaName;
 use outpost_proto::shard::AsKey as _;
 use outpost_store::{
     batch::{CommitResult, EntityChange, IndexEdit, RowEdit, SkipReason, WriteBatch},
@@ -13,14 +14,7 @@ use tokio_postgres::{
     types::{ToSql, Type},
 };
 
-static COMMIT: LazyLock<String> = LazyLock::new(|| select_from("outpost_commit", 61));
-/// A cheaper function for batches that only write entity rows. It takes the first arguments of the other one.
-static COMMIT_ROWS: LazyLock<String> = LazyLock::new(|| select_from("outpost_commit_rows", 18));
-
-fn select_from(function: &str, parameter_count: usize) -> String {
-    let parameters: Vec<String> = (1..=parameter_count).map(|number| format!("${number}")).collect();
-    format!("SELECT * FROM {function}({})", parameters.join(", "))
-}
+use crate::function;
 
 /// The function arguments, in positional order.
 #[derive(Default)]
@@ -44,12 +38,12 @@ impl<'a> CommitArguments<'a> {
         self.column(Type::INT8_ARRAY, rows, |row| id(row).nonce);
     }
 
-    async fn call(&self, client: &Client, statement: &str) -> Result<Row, Error> {
+    async fn call(&self, client: &Client, schema: &SchemaName, name: &str) -> Result<Row, Error> {
         let parameters: Vec<(&(dyn ToSql + Sync), Type)> =
             self.0.iter().map(|(value, kind)| (&**value as _, kind.clone())).collect();
         // The server sends the result row before it commits. This method waits for the complete response, which
         // includes the commit.
-        client.query_typed_one(statement, &parameters).await
+        client.query_typed_one(&function::call(schema, name, parameters.len()), &parameters).await
     }
 }
 
@@ -70,7 +64,7 @@ fn text(json: &[u8]) -> Cow<'_, str> {
     str::from_utf8(json).map_or_else(|_| String::from_utf8_lossy(json), Cow::Borrowed)
 }
 
-pub(crate) async fn run(client: &Client, batch: &WriteBatch) -> Result<CommitResult, Error> {
+pub(crate) async fn run(client: &Client, schema: &SchemaName, batch: &WriteBatch) -> Result<CommitResult, Error> {
     let WriteBatch { after, position, now, fencing_tokens, .. } = batch;
     let mut arguments = CommitArguments::default();
     arguments.add(Type::TEXT, &after.store.instance);
@@ -84,14 +78,15 @@ pub(crate) async fn run(client: &Client, batch: &WriteBatch) -> Result<CommitRes
     arguments.column(Type::TEXT_ARRAY, &tokens, |fencing_token| &fencing_token.token);
     add_changes(&mut arguments, batch);
     let (row, skipped) = if batch.only_writes_rows() {
-        (arguments.call(client, &COMMIT_ROWS).await?, BTreeMap::new())
+        // This cheaper function takes the first arguments of the other one.
+        (arguments.call(client, schema, "outpost_commit_rows").await?, BTreeMap::new())
     } else {
         add_responses(&mut arguments, batch);
         add_sent(&mut arguments, batch);
         add_edits(&mut arguments, batch);
         add_index_edits(&mut arguments, batch);
         add_collections(&mut arguments, batch);
-        let row = arguments.call(client, &COMMIT).await?;
+        let row = arguments.call(client, schema, "outpost_commit").await?;
         let skipped = skipped_changes(&row)?;
         (row, skipped)
     };

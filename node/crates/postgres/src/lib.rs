@@ -25,6 +25,7 @@
 
 mod commit;
 mod connections;
+mod function;
 mod primary;
 mod range_read;
 pub mod server;
@@ -33,6 +34,7 @@ mod throttle;
 
 use std::{sync::Arc, time::Duration};
 
+use outpost_core::config::SchemaName;
 use outpost_proto::shard::AsKey as _;
 use outpost_store::{
     batch::{BatchPosition, CommitMarker, CommitResult, Row, StoredResponse, WriteBatch},
@@ -42,8 +44,10 @@ use outpost_store::{
         ALLOCATE_BLOCK, Columns, EntityLookup, LookupResult, Statement, StatementKind, StoreEngine, StoreError,
         StoreValue,
     },
+    migrations,
     pacing::Pace,
     range_read::{RangePage, RangeRead},
+    schema::qualify,
 };
 use tokio_postgres::{
     Client, Error, SimpleQueryMessage,
@@ -65,6 +69,7 @@ type PgParameter<'a> = (&'a (dyn ToSql + Sync), Type);
 #[derive(Debug)]
 pub struct PostgresEngine {
     primary: Arc<Primary>,
+    schema: SchemaName,
     commits: PipelinedConnection,
     loads: PipelinedConnection,
     activations: PipelinedConnection,
@@ -74,7 +79,7 @@ pub struct PostgresEngine {
 }
 
 impl PostgresEngine {
-    pub fn new(server: PgServer, timeout: Duration) -> Self {
+    pub fn new(server: PgServer, schema: SchemaName, timeout: Duration) -> Self {
         let primary = Arc::new(Primary::new(server, timeout));
         Self {
             commits: PipelinedConnection::new(&primary),
@@ -84,7 +89,12 @@ impl PostgresEngine {
             reads: ConnectionPool::new(&primary, Pace::RANGE_READS.depth),
             pool: ConnectionPool::new(&primary, POOL_SIZE),
             primary,
+            schema,
         }
+    }
+
+    fn qualify(&self, sql: &str) -> String {
+        qualify(sql, &self.schema)
     }
 
     /// Runs `statement` on the connection that is reserved for its kind.
@@ -116,7 +126,7 @@ impl PostgresEngine {
             "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; \
              SET LOCAL enable_sort = off; SET LOCAL jit = off; SET LOCAL statement_timeout = {timeout_ms}; \
              SET LOCAL idle_in_transaction_session_timeout = {timeout_ms}; {}",
-            after.map(check).unwrap_or_default()
+            self.qualify(&after.map(check).unwrap_or_default())
         );
         // The driver sends a statement when its future is first polled, so the futures must be polled in order.
         let (begun, result, committed) =
@@ -129,7 +139,8 @@ impl PostgresEngine {
 
     async fn fetch(&self, client: &Client, statement: &Statement) -> Result<Vec<Columns>, Error> {
         let Statement { sql, values, after, .. } = statement;
-        let rows = self.transaction(client, after.as_deref(), client.query_typed(sql, &parameters(values))).await?;
+        let sql = self.qualify(sql);
+        let rows = self.transaction(client, after.as_deref(), client.query_typed(&sql, &parameters(values))).await?;
         rows.iter().map(columns).collect()
     }
 }
@@ -171,6 +182,10 @@ impl StoreEngine for PostgresEngine {
         Dialect::Postgres
     }
 
+    fn schema(&self) -> Option<&SchemaName> {
+        Some(&self.schema)
+    }
+
     fn has_own_timeouts(&self) -> bool {
         true
     }
@@ -185,11 +200,16 @@ impl StoreEngine for PostgresEngine {
 
     async fn schema_version(&self) -> Result<i64, StoreError> {
         let read = self.activations.run(async |client| {
-            match client.query_typed_opt("SELECT schema_version FROM outpost_store", &[]).await {
+            match client.query_typed_opt(&self.qualify("SELECT schema_version FROM outpost_store"), &[]).await {
                 Ok(Some(row)) => row.try_get(0).map(Some),
                 Ok(None) => Ok(Some(0)),
-                Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(Some(0)),
-                Err(error) if error.code() == Some(&SqlState::UNDEFINED_COLUMN) => Ok(None),
+                Err(error)
+                    if matches!(error.code(), Some(&SqlState::UNDEFINED_TABLE | &SqlState::UNDEFINED_COLUMN)) =>
+                {
+                    let query = format!("SELECT {}", migrations::is_obsolete(&self.schema));
+                    let is_obsolete: bool = client.query_typed_one(&query, &[]).await?.try_get(0)?;
+                    Ok(if is_obsolete { None } else { Some(0) })
+                }
                 Err(error) => Err(error),
             }
         });
@@ -201,16 +221,18 @@ impl StoreEngine for PostgresEngine {
     }
 
     async fn identity(&self) -> Result<StoreIdentity, StoreError> {
+        let sql = self.qualify("SELECT id, outpost_instance() FROM outpost_store");
         let read = self.activations.run(async |client| {
-            let row = client.query_typed_one("SELECT id, outpost_instance() FROM outpost_store", &[]).await?;
+            let row = client.query_typed_one(&sql, &[]).await?;
             Ok(StoreIdentity { id: row.try_get(0)?, instance: row.try_get(1)? })
         });
         read.await
     }
 
     async fn register(&self, writer: String) -> Result<(StoreIdentity, BatchPosition), StoreError> {
+        let sql = self.qualify("SELECT * FROM outpost_register($1)");
         let registered = self.commits.run(async |client| {
-            let row = client.query_typed_one("SELECT * FROM outpost_register($1)", &[(&writer, Type::TEXT)]).await?;
+            let row = client.query_typed_one(&sql, &[(&writer, Type::TEXT)]).await?;
             let identity = StoreIdentity { id: row.try_get(0)?, instance: row.try_get(1)? };
             Ok((identity, BatchPosition { generation: row.try_get(2)?, batch: row.try_get(3)? }))
         });
@@ -219,7 +241,7 @@ impl StoreEngine for PostgresEngine {
 
     async fn raise(&self, after: Arc<CommitMarker>, statements: String) -> Result<i64, StoreError> {
         // The check can't come first, because `statements` begins by setting the isolation level.
-        let script = format!("{statements}; {}; {ALLOCATE_BLOCK}", check(&after));
+        let script = self.qualify(&format!("{statements}; {}; {ALLOCATE_BLOCK}", check(&after)));
         let messages = self.activations.run(async |client| client.simple_query(&script).await).await?;
         // The last message ends the last statement, and is preceded by its row.
         let block = match messages.iter().nth_back(1) {
@@ -235,7 +257,7 @@ impl StoreEngine for PostgresEngine {
         statements: String,
         kind: StatementKind,
     ) -> Result<(), StoreError> {
-        let script = format!("{statements}; {}", check(&after));
+        let script = self.qualify(&format!("{statements}; {}", check(&after)));
         self.run(kind, async |client| client.batch_execute(&script).await).await
     }
 
@@ -244,6 +266,7 @@ impl StoreEngine for PostgresEngine {
     }
 
     async fn update(&self, Statement { sql, values, after, kind }: Statement) -> Result<u64, StoreError> {
+        let sql = &self.qualify(sql);
         if kind == StatementKind::ClusterRecord {
             // All nodes update the same row. Without an explicit transaction, the statement is sent in one piece, so a
             // node cannot freeze while it holds the row lock.
@@ -256,7 +279,7 @@ impl StoreEngine for PostgresEngine {
     }
 
     async fn commit(&self, batch: Arc<WriteBatch>) -> Result<CommitResult, StoreError> {
-        self.commits.run(async |client| commit::run(client, &batch).await).await
+        self.commits.run(async |client| commit::run(client, &self.schema, &batch).await).await
     }
 
     async fn load(
@@ -264,24 +287,34 @@ impl StoreEngine for PostgresEngine {
         after: Arc<CommitMarker>,
         lookups: Vec<EntityLookup>,
     ) -> Result<Vec<LookupResult>, StoreError> {
-        self.loads.run(async |client| load(client, &after, &lookups).await).await
+        self.loads.run(async |client| load(client, &self.schema, &after, &lookups).await).await
     }
 
     async fn read(&self, after: Arc<CommitMarker>, reads: Vec<RangeRead>) -> Result<Vec<RangePage>, StoreError> {
-        self.reads.run(async |client| read_all(client, &after, &reads).await).await
+        self.reads.run(async |client| read_all(client, &self.schema, &after, &reads).await).await
     }
 }
 
 /// Sends all reads without waiting for a response in between.
-async fn read_all(client: &Client, after: &CommitMarker, reads: &[RangeRead]) -> Result<Vec<RangePage>, Error> {
+async fn read_all(
+    client: &Client,
+    schema: &SchemaName,
+    after: &CommitMarker,
+    reads: &[RangeRead],
+) -> Result<Vec<RangePage>, Error> {
     let mut pending = Vec::with_capacity(reads.len());
     for read in reads {
-        pending.push(range_read::run(client, after, read));
+        pending.push(range_read::run(client, schema, after, read));
     }
     futures_util::future::join_all(pending).await.into_iter().collect()
 }
 
-async fn load(client: &Client, after: &CommitMarker, lookups: &[EntityLookup]) -> Result<Vec<LookupResult>, Error> {
+async fn load(
+    client: &Client,
+    schema: &SchemaName,
+    after: &CommitMarker,
+    lookups: &[EntityLookup],
+) -> Result<Vec<LookupResult>, Error> {
     let modules: Vec<&str> = lookups.iter().map(|it| it.fencing_token.shard.module()).collect();
     let hashes: Vec<i64> = lookups.iter().map(|it| it.key.key_hash().into()).collect();
     let keys: Vec<&[u8]> = lookups.iter().map(|it| it.key.as_bytes()).collect();
@@ -296,7 +329,7 @@ async fn load(client: &Client, after: &CommitMarker, lookups: &[EntityLookup]) -
         (&keys, Type::BYTEA_ARRAY),
         (&calls, Type::BYTEA_ARRAY),
     ];
-    let rows = client.query_typed("SELECT * FROM outpost_load($1, $2, $3, $4, $5, $6, $7, $8)", &parameters).await?;
+    let rows = client.query_typed(&function::call(schema, "outpost_load", parameters.len()), &parameters).await?;
     let mut loaded = Vec::with_capacity(lookups.len());
     for (lookup, row) in lookups.iter().zip(rows) {
         let mut found = LookupResult::default();

@@ -1,5 +1,6 @@
 //! Reads or counts a range of an index or collection by calling one of the store's SQL functions.
 
+use outpost_core::config::SchemaName;
 use outpost_proto::shard::Key;
 use outpost_store::{
     batch::{CommitMarker, RowValue},
@@ -10,11 +11,14 @@ use tokio_postgres::{
     types::{ToSql, Type},
 };
 
-const READ: &str = "SELECT * FROM outpost_read($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)";
-const READ_ROWS: &str = "SELECT * FROM outpost_read_rows($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)";
-const COUNT: &str = "SELECT * FROM outpost_count($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)";
+use crate::function;
 
-pub(crate) async fn run(client: &Client, after: &CommitMarker, read: &RangeRead) -> Result<RangePage, Error> {
+pub(crate) async fn run(
+    client: &Client,
+    schema: &SchemaName,
+    after: &CommitMarker,
+    read: &RangeRead,
+) -> Result<RangePage, Error> {
     let mut definition = None;
     let mut collection = None;
     let mut key = None;
@@ -42,14 +46,16 @@ pub(crate) async fn run(client: &Client, after: &CommitMarker, read: &RangeRead)
     ];
     if read.is_count {
         parameters.push((&limit, Type::INT8));
-        let found = client.query_typed_one(COUNT, &parameters).await?;
+        let found =
+            client.query_typed_one(&function::call(schema, "outpost_count", parameters.len()), &parameters).await?;
         let count = found.try_get::<_, i64>(1)? as u32;
         return Ok(RangePage { id: found.try_get(0)?, rows: Vec::new(), count });
     }
     parameters.push((&read.is_descending, Type::BOOL));
     parameters.push((&limit, Type::INT8));
     parameters.push((&max_bytes, Type::INT8));
-    let found = client.query_typed(if collection.is_some() { READ_ROWS } else { READ }, &parameters).await?;
+    let name = if collection.is_some() { "outpost_read_rows" } else { "outpost_read" };
+    let found = client.query_typed(&function::call(schema, name, parameters.len()), &parameters).await?;
     let Some((header, found)) = found.split_first() else { return Ok(RangePage::default()) };
     let mut rows = Vec::with_capacity(found.len());
     for row in found {

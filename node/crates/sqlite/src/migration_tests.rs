@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use tempfile::TempDir;
 
 use outpost_store::{database::StoreDatabase, database::StoreLocation};
-use outpost_store::{dialect::Dialect, engine::*, migrations::*};
+use outpost_store::{engine::*, migrations::*};
 
 const CREATE: &str = "CREATE TABLE steps (number INTEGER); INSERT INTO steps VALUES (1);";
 const SECOND: &str = "INSERT INTO steps VALUES (2);";
@@ -56,7 +56,7 @@ async fn nodes_that_start_together_apply_each_migration_once() {
         }
     }
     // A node that read the version before the others migrated must not repeat their work.
-    let late = script(Dialect::Sqlite, &followed_by(&[CREATE, SECOND]), MIGRATIONS.len() as i64 + 1);
+    let late = sqlite_script(&followed_by(&[CREATE, SECOND]), MIGRATIONS.len() as i64 + 1);
     nodes[0].engine.migrate(late).await.unwrap_err();
     assert_eq!(applied(&nodes[0]).await, (2, vec![1, 2]));
 }

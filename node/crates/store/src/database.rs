@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use arc_swap::ArcSwapOption;
+use outpost_core::config::SchemaName;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -13,6 +14,7 @@ use crate::{
     engine::{Columns, Statement, StatementKind, StoreEngine, StoreError, StoreValue},
     migrations::{self, MIGRATIONS, Migration},
     pacing::{Latencies, Pace},
+    schema,
     stats::StoreStats,
 };
 
@@ -60,6 +62,14 @@ impl StoreDatabase {
 
     pub fn dialect(&self) -> Dialect {
         self.engine.dialect()
+    }
+
+    /// Returns the name by which an operator's SQL must refer to one of the store's tables.
+    pub fn qualify(&self, table: &str) -> String {
+        match self.engine.schema() {
+            Some(name) => schema::qualify(table, name),
+            None => table.to_owned(),
+        }
     }
 
     /// Returns the message that operators see during an outage.
@@ -169,39 +179,44 @@ impl StoreDatabase {
     /// Applies any missing migrations. A newer schema is fine, because migrations are additive.
     pub async fn migrate(&self, migrations: &[Migration]) -> Result<(), StoreError> {
         let latest = migrations.len() as i64;
-        let version = match self.with_timeout(self.engine.schema_version()).await {
-            Err(StoreError::Rejected(error)) if self.dialect() == Dialect::Postgres => {
-                return Err(StoreError::Rejected(format!(
-                    "{error}; to grant the missing privileges, run the SQL that the application's \
-                     `store-schema --grant ROLE` command prints"
-                )));
+        let schema = self.engine.schema();
+        let version = match (self.with_timeout(self.engine.schema_version()).await, schema) {
+            (Err(StoreError::Rejected(error)), Some(schema)) => {
+                let remedy = setup_remedy(schema);
+                return Err(StoreError::Rejected(format!("{error}; to grant the missing privileges, {remedy}")));
             }
-            version => version?,
+            (version, _) => version?,
         };
         if version >= latest {
             return Ok(());
         }
-        match self.with_timeout(self.engine.migrate(migrations::script(self.dialect(), migrations, version))).await {
+        let script = match schema {
+            Some(schema) => migrations::postgres_script(migrations, schema),
+            None => migrations::sqlite_script(migrations, version),
+        };
+        match self.with_timeout(self.engine.migrate(script)).await {
             Ok(()) if version > 0 => tracing::info!(from = version, to = latest, "migrated store schema"),
             Ok(()) => {}
             // Another node ran the migration first.
             Err(_) if self.with_timeout(self.engine.schema_version()).await? >= latest => {}
             Err(StoreError::Rejected(error)) => {
-                let remedy = match self.dialect() {
-                    Dialect::Sqlite => "",
-                    Dialect::Postgres => {
-                        "; if this role may not change the schema, have an administrator run the SQL that the \
-                         application's `store-schema --grant ROLE` command prints"
-                    }
-                };
-                return Err(StoreError::Rejected(format!(
-                    "failed to migrate the schema from version {version} to {latest}: {error}{remedy}"
-                )));
+                let mut message = format!("failed to migrate the schema from version {version} to {latest}: {error}");
+                if let Some(schema) = schema {
+                    let remedy = setup_remedy(schema);
+                    message += &format!("; if this role may not change the schema, have an administrator {remedy}");
+                }
+                return Err(StoreError::Rejected(message));
             }
             Err(error) => return Err(error),
         }
         Ok(())
     }
+}
+
+/// Describes how to set up a PostgreSQL database for a role with few privileges.
+fn setup_remedy(schema: &SchemaName) -> String {
+    let option = if *schema == SchemaName::default() { String::new() } else { format!(" --schema {schema}") };
+    format!("run the SQL that the application's `store-schema{option} --grant ROLE` command prints")
 }
 
 /// A `DELETE` statement with a `LIMIT`, which neither database supports directly.

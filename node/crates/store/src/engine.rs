@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use outpost_core::config::SchemaName;
 use outpost_proto::{id::Timestamp, shard::Key};
 
 use crate::{
@@ -166,6 +167,11 @@ pub enum StatementKind {
 pub trait StoreEngine: fmt::Debug + Send + Sync {
     fn dialect(&self) -> Dialect;
 
+    /// Returns the schema with which the engine qualifies all statements, or `None` if the database has no schemas.
+    fn schema(&self) -> Option<&SchemaName> {
+        None
+    }
+
     /// Returns `true` if the engine enforces `store.timeout` itself, separately for each step of a request.
     fn has_own_timeouts(&self) -> bool {
         false
@@ -186,10 +192,10 @@ pub trait StoreEngine: fmt::Debug + Send + Sync {
 
     /// Returns the number of migrations that have been applied, which is 0 for an empty database.
     ///
-    /// Fails with [`StoreError::Obsolete`] if `outpost_store` has no `schema_version` column.
+    /// Fails with [`StoreError::Obsolete`] if the database was created by Outpost 0.2.
     async fn schema_version(&self) -> Result<i64, StoreError>;
 
-    /// Executes a migration script.
+    /// Executes a migration script, whose names must already be qualified.
     async fn migrate(&self, script: String) -> Result<(), StoreError>;
 
     /// Returns the identity of the store, without writing to it.

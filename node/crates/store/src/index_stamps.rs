@@ -347,7 +347,7 @@ mod tests {
         use crate::migrations;
 
         let sql = rusqlite::Connection::open_in_memory().unwrap();
-        sql.execute_batch(&migrations::script(Dialect::Sqlite, migrations::MIGRATIONS, 0)).unwrap();
+        sql.execute_batch(&migrations::sqlite_script(migrations::MIGRATIONS, 0)).unwrap();
         sql.execute_batch(
             "INSERT INTO outpost_fence (shard, module, owner, epoch, holder) VALUES ('m', 'm', 'c', 2, 'n')",
         )

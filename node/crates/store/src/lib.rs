@@ -55,6 +55,7 @@ pub mod pacing;
 mod queue;
 pub mod range_read;
 pub mod scans;
+pub mod schema;
 pub mod shard_store;
 pub mod stats;
 pub mod tombstones;

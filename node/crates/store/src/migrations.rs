@@ -12,9 +12,12 @@
 //! The version is stored in `outpost_store.schema_version`. Outpost 0.2 counted its own migrations in a column called
 //! `format`, so its databases have no version that could be mistaken for one of ours.
 
+use outpost_core::config::SchemaName;
+
 use crate::{
     dialect::{CREATE_FENCE_TABLE, Dialect},
     engine::StoreError,
+    schema::qualify,
 };
 
 /// One step of the schema, as a script for each engine.
@@ -32,18 +35,11 @@ pub const MIGRATIONS: &[Migration] = &[Migration {
     postgres: include_str!("migrations/001-postgres.sql"),
 }];
 
-/// Returns a script that applies the `migrations` that a store with version `from` lacks. An empty database has
-/// version 0.
+/// Returns a script that applies the `migrations` that a SQLite database with version `from` lacks. An empty database
+/// has version 0.
 ///
 /// The script must run as a single transaction. It may fail if another node has migrated the store in the meantime.
-pub fn script(dialect: Dialect, migrations: &[Migration], from: i64) -> String {
-    match dialect {
-        Dialect::Sqlite => sqlite_script(migrations, from),
-        Dialect::Postgres => postgres_script(migrations),
-    }
-}
-
-fn sqlite_script(migrations: &[Migration], from: i64) -> String {
+pub fn sqlite_script(migrations: &[Migration], from: i64) -> String {
     let mut script = String::new();
     for migration in &migrations[from as usize..] {
         script += migration.sqlite;
@@ -64,30 +60,41 @@ fn sqlite_script(migrations: &[Migration], from: i64) -> String {
 ///
 /// The script must run as a single transaction. Several sessions can run it concurrently.
 #[must_use]
-pub fn postgres_script(migrations: &[Migration]) -> String {
+pub fn postgres_script(migrations: &[Migration], schema: &SchemaName) -> String {
     let mut script = String::from(include_str!("migrations/prelude-postgres.sql"));
     script += &format!(
-        "\nDO $$ BEGIN\n\
-         IF EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass('outpost_store') AND attname = 'format') THEN\n\
-         RAISE $message${}$message$;\n\
-         END IF; END $$;\n",
+        "\nDO $$ BEGIN\nIF {} THEN\nRAISE $message${}$message$;\nEND IF; END $$;\n",
+        is_obsolete(schema),
         StoreError::Obsolete
     );
+    script += &format!(include_str!("migrations/schema-postgres.sql"), schema = schema);
     for (version, Migration { postgres, .. }) in (1..).zip(migrations) {
-        let condition = match version {
-            1 => "to_regclass('outpost_store') IS NULL".to_owned(),
-            _ => format!("(SELECT schema_version FROM outpost_store) < {version}"),
-        };
-        script += &format!("\nDO $migration_{version}$ BEGIN IF {condition} THEN\n\n{postgres}\n");
+        let mut statements = format!("{postgres}\n");
+        let condition;
         if version == 1 {
-            script += &format!("{};\n", Dialect::Postgres.table().replacen("SELECT", "PERFORM", 1));
-            script += "INSERT INTO outpost_store VALUES (replace(gen_random_uuid()::text, '-', ''), 1);\n";
+            condition = format!("to_regclass('\"{schema}\".outpost_store') IS NULL");
+            statements += &format!("{};\n", Dialect::Postgres.table().replacen("SELECT", "PERFORM", 1));
+            statements += "INSERT INTO outpost_store VALUES (replace(gen_random_uuid()::text, '-', ''), 1);\n";
         } else {
-            script += &format!("UPDATE outpost_store SET schema_version = {version};\n");
+            condition = format!("(SELECT schema_version FROM \"{schema}\".outpost_store) < {version}");
+            statements += &format!("UPDATE outpost_store SET schema_version = {version};\n");
         }
-        script += &format!("END IF; END $migration_{version}$;\n");
+        let statements = qualify(&statements, schema);
+        script += &format!(
+            "\nDO $migration_{version}$ BEGIN IF {condition} THEN\n\n{statements}END IF; END $migration_{version}$;\n"
+        );
     }
     script
+}
+
+/// Returns a PostgreSQL expression that is true if the database was created by Outpost 0.2, whose tables are in the
+/// search path.
+#[must_use]
+pub fn is_obsolete(schema: &SchemaName) -> String {
+    format!(
+        "EXISTS (SELECT FROM pg_attribute WHERE attname = 'format' \
+         AND attrelid = coalesce(to_regclass('\"{schema}\".outpost_store'), to_regclass('outpost_store')))"
+    )
 }
 
 #[cfg(test)]

@@ -134,7 +134,8 @@ async fn node_that_cannot_commit_is_not_ready_and_shows_the_latest_cause_on_post
     let setup = nodes(1).set("store.url", &server.url()).set("health.listen", "127.0.0.1:0");
     let setup = setup.set_on("n2", "store.url", &url);
     let (mut cluster, ..) = start(setup, PLAIN, DURABLE).await;
-    let grants = "CREATE ROLE reader LOGIN; GRANT ALL ON ALL TABLES IN SCHEMA public TO reader; \
+    let grants = "CREATE ROLE reader LOGIN; GRANT USAGE ON SCHEMA outpost TO reader; \
+                  GRANT ALL ON ALL TABLES IN SCHEMA outpost TO reader; \
                   REVOKE EXECUTE ON FUNCTION outpost_commit FROM PUBLIC";
     server.sql(grants).await;
     cluster.add("n2").await;

@@ -209,7 +209,8 @@ async fn entries_without_a_sender_are_reported(engine: Engine) {
         FROM outpost_outbox, (SELECT 'counter' AS name UNION ALL SELECT 'removed') AS senders";
     engine.sql(copy).await;
     for (sender, suffix) in [("counter", " (and 1 more; see the node's log)"), ("removed", "")] {
-        let remedy = format!("DELETE FROM outpost_outbox WHERE module = '{sender}'");
+        let schema = if matches!(engine, Engine::Postgres(_)) { "\"outpost\"." } else { "" };
+        let remedy = format!("DELETE FROM {schema}outpost_outbox WHERE module = '{sender}'");
         until(&remedy, async || {
             cluster.advance(STEP).await;
             let problems = cluster.view_at("n1").await.problems;

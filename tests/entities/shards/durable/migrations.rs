@@ -4,6 +4,7 @@ use std::process::Output;
 
 use outpost::{
     ConfigSources, StartError,
+    config::SchemaName,
     testing::{MIGRATIONS, Migration, postgres_script},
 };
 use outpost_tests::post::{
@@ -27,7 +28,7 @@ fn future_script(scripts: &[&'static str]) -> String {
     for &postgres in scripts {
         migrations.push(Migration { sqlite: "", postgres });
     }
-    postgres_script(&migrations)
+    postgres_script(&migrations, &SchemaName::default())
 }
 
 /// Returns the number of additional migrations that the store has recorded, and the rows that they have inserted.
@@ -51,7 +52,7 @@ async fn script(arguments: &[&str]) -> String {
 
 /// Opens a session as the owner of the database. The connection is closed when the client is dropped.
 async fn session(server: &Postgres) -> Client {
-    let (client, connection) = tokio_postgres::connect(&server.url(), NoTls).await.unwrap();
+    let (client, connection) = tokio_postgres::connect(&server.session_url(), NoTls).await.unwrap();
     tokio::runtime::Handle::current().spawn(connection);
     client
 }
@@ -88,7 +89,7 @@ async fn role_that_cannot_create_tables_works_once_an_administrator_has_run_the_
     server.sql(&script).await;
     assert_eq!(server.sql("SELECT * FROM outpost_store").await, created);
     let privileges = "SELECT has_table_privilege('My-App', 'orders', 'SELECT'), \
-                      has_schema_privilege('My-App', 'public', 'CREATE'), \
+                      has_schema_privilege('My-App', 'outpost', 'CREATE'), \
                       has_sequence_privilege('My-App', 'outpost_outbox_numbers', 'USAGE')";
     assert_eq!(server.sql(privileges).await, ["f|f|t"]);
 
@@ -100,6 +101,68 @@ async fn role_that_cannot_create_tables_works_once_an_administrator_has_run_the_
     cluster.wait_idle().await;
     assert_eq!(cluster.handle::<SinkHandle>("n1").get(notes).await.unwrap().get_ref().number, 3);
     assert_eq!(server.sql("SELECT count(*) FROM outpost_outbox").await, ["0"]);
+}
+
+/// Hosting providers let an API role access everything in `public`.
+#[tokio::test]
+async fn store_only_creates_objects_in_its_own_schema_on_postgres() {
+    let server = Postgres::database().await;
+    let (_cluster, counters, _) = start(nodes(1).set("store.url", &server.url()), PLAIN, DURABLE).await;
+    counters.add(add("ada", 1)).await.unwrap();
+
+    let schemas = "SELECT relnamespace::regnamespace FROM pg_class WHERE relname LIKE 'outpost%' \
+                   UNION SELECT pronamespace::regnamespace FROM pg_proc WHERE proname LIKE 'outpost%'";
+    assert_eq!(server.sql(schemas).await, ["outpost"]);
+    assert_eq!(server.sql("SELECT has_schema_privilege('public', 'outpost', 'USAGE')").await, ["f"]);
+}
+
+#[tokio::test]
+async fn clusters_with_different_schemas_share_a_database_on_postgres() {
+    let server = Postgres::database().await;
+    // `user` is a keyword, and the last name looks like one of our tables.
+    for (amount, schema) in (1..).zip(["public", "user", "outpost_Staging-2"]) {
+        let setup = nodes(1).set("store.url", &server.url()).set("store.schema", schema);
+        let (_cluster, counters, _) = start(setup, PLAIN, DURABLE).await;
+        counters.add(with_id(add("ada", amount), "call")).await.unwrap();
+        assert_eq!(server.sql(&format!("SELECT state FROM \"{schema}\".outpost_entities")).await, [amount.to_string()]);
+    }
+}
+
+#[tokio::test]
+async fn role_that_owns_an_empty_schema_needs_no_other_privilege_on_postgres() {
+    let server = Postgres::start().await;
+    server.sql("CREATE ROLE guest LOGIN; CREATE SCHEMA outpost AUTHORIZATION guest").await;
+    let url = server.url().replace("shop@", "guest@");
+    let (_cluster, counters, _) = start(nodes(1).set("store.url", &url), PLAIN, DURABLE).await;
+    counters.add(add("ada", 1)).await.unwrap();
+}
+
+/// A migration tool would no longer find its history, and would create all of the application's tables again.
+#[tokio::test]
+async fn schema_is_not_created_if_it_would_become_the_default_for_existing_tables_on_postgres() {
+    let server = Postgres::database().await;
+    let (client, connection) = tokio_postgres::connect(&server.url(), NoTls).await.unwrap();
+    tokio::runtime::Handle::current().spawn(connection);
+    let named_after_role = postgres_script(MIGRATIONS, &"shop".parse().unwrap());
+
+    server.sql("CREATE TABLE orders ()").await;
+    let error = client.batch_execute(&named_after_role).await.unwrap_err();
+    assert!(error.as_db_error().unwrap().message().ends_with("set `store.schema` to another name"), "{error:?}");
+    assert_eq!(server.sql("SELECT to_regnamespace('shop') IS NULL").await, ["t"]);
+
+    server.sql("DROP TABLE orders").await;
+    client.batch_execute(&named_after_role).await.unwrap();
+}
+
+#[tokio::test]
+async fn invalid_schema_name_is_rejected() {
+    for schema in ["", "pg_temp", "a.b", "a\"b", &"a".repeat(64)] {
+        assert_eq!(store_schema(&["--schema", schema]).await.status.code(), Some(2), "{schema}");
+        let sources = ConfigSources::on_free_ports().set("store.schema", schema);
+        let error = post::app(&Arc::default()).start(&sources).await.expect_err("the node should not start");
+        assert!(error.to_string().contains("store.schema"), "{error}");
+    }
+    assert!(script(&["--schema", "other", "--grant", "app"]).await.contains("ON SCHEMA \"other\" TO \"app\""));
 }
 
 #[tokio::test]

@@ -116,7 +116,7 @@ impl Execution {
                 blocks += number.parse::<u64>().unwrap();
             }
         }
-        Self { explanation: explanation.to_owned(), blocks }
+        Self { explanation: explanation.replace("\"outpost\".", ""), blocks }
     }
 
     /// Returns `true` if the statement does nothing but call a function.

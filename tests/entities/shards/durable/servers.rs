@@ -125,7 +125,7 @@ async fn rows_that_another_session_has_locked_delay_only_their_own_calls() {
     let (cluster, counters, _) = start(setup, PLAIN, DURABLE).await;
     let add_to_all = || join_all((0..20).map(|key| counters.add(add(&format!("locked-{key}"), 1))));
     add_to_all().await;
-    let (mut client, connection) = tokio_postgres::connect(&server.url(), tokio_postgres::NoTls).await.unwrap();
+    let (mut client, connection) = tokio_postgres::connect(&server.session_url(), tokio_postgres::NoTls).await.unwrap();
     let _connection = tokio_util::task::AbortOnDropHandle::new(tokio::runtime::Handle::current().spawn(connection));
     let session = client.transaction().await.unwrap();
     session.batch_execute("SELECT FROM outpost_entities FOR UPDATE").await.unwrap();

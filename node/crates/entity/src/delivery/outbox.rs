@@ -8,7 +8,7 @@ use outpost_call::call::shard::key_field;
 use outpost_core::util::Opaque;
 use outpost_module::{Broadcast, Context, FactoryInputs, Parameter, Requirements};
 use outpost_proto::shard::{AsKey, Key};
-use outpost_store::dialect::Dialect;
+use outpost_store::schema::qualify;
 use prost::Name;
 use tonic::Status;
 use twox_hash::XxHash3_64;
@@ -296,17 +296,17 @@ impl<M: Name> Topic<M> {
                 "cannot use `Topic::statement` in a module with durable entities; use `Topic::publish` instead",
             ));
         }
-        if inner.routes.dialect != Some(Dialect::Postgres) {
+        let Some(schema) = &inner.routes.postgres_schema else {
             return Err(Status::failed_precondition(
                 "`Topic::statement` requires a PostgreSQL store; set `store.url` to the database that contains the \
                  module's tables",
             ));
-        }
+        };
         let store = inner.context.recorded_store();
         let store = store.ok_or_else(|| Status::unavailable("no node has connected to the store yet"))?;
         let lanes = self.subscribers.iter().map(|method| inner.routes.lane(&call.to_subscriber(method))).collect();
         let written = CommitNotification { hash: key.key_hash().into(), lanes, methods: self.subscribers.to_vec() };
-        let sql = insert(inner, &store, &key, &call, &self.subscribers);
+        let sql = qualify(&insert(inner, &store, &key, &call, &self.subscribers), schema);
         Ok(Publication { sql, notification: Some((inner.clone(), written)) })
     }
 }
@@ -342,9 +342,9 @@ fn insert(inner: &OutboxInner, store: &str, key: &Key, call: &Call, methods: &[S
     format!(
         "WITH turn AS MATERIALIZED (SELECT pg_advisory_xact_lock({lock})) INSERT INTO outpost_outbox SELECT (SELECT \
          '{dispatcher}' FROM outpost_store WHERE id = encode(decode('{store}', 'hex'), 'escape')), {hash}, receiver, \
-         decode(stream, 'hex'), nextval('outpost_outbox_numbers'), nonce, {at_ms}, decode('{request}', 'hex'), \
-         convert_from(decode('{trace}', 'hex'), 'UTF8'), '', 0, method, decode('{key}', 'hex') FROM turn, (VALUES \
-         {rows}) AS subscriber(receiver, stream, method, nonce)"
+         decode(stream, 'hex'), nextval('outpost_outbox_numbers'::regclass), nonce, {at_ms}, \
+         decode('{request}', 'hex'), convert_from(decode('{trace}', 'hex'), 'UTF8'), '', 0, method, \
+         decode('{key}', 'hex') FROM turn, (VALUES {rows}) AS subscriber(receiver, stream, method, nonce)"
     )
 }
 

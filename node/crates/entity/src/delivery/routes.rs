@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use indexmap::{IndexMap, IndexSet};
 use outpost_call::call::{channel::DeclaredCalls, shard::key_field::KeyReader};
+use outpost_core::config::SchemaName;
 use outpost_module::queue_options::QueueOptions;
 use outpost_proto::{
     id::{ModuleName, Timestamp},
     shard::Key,
 };
-use outpost_store::{dialect::Dialect, entry};
+use outpost_store::entry;
 use twox_hash::XxHash3_64;
 
 use super::call::Call;
@@ -34,8 +35,8 @@ pub struct OutboxRoutes {
     pub transactional: IndexSet<String>,
     /// The sender's methods that receive replies whose own method is missing, indexed by service name.
     pub reply_fallbacks: IndexMap<String, String>,
-    /// SQL dialect of the node's store, if one is configured.
-    pub dialect: Option<Dialect>,
+    /// The schema of the node's store, or `None` if the node doesn't use PostgreSQL.
+    pub postgres_schema: Option<SchemaName>,
 }
 
 impl OutboxRoutes {

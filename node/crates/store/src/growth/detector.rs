@@ -86,7 +86,8 @@ impl GrowthDetector {
         }
         for module in &observations.abandoned_senders {
             if self.persists(Subject::Sender(module.clone())) {
-                findings.push(Finding::AbandonedEntries { module: module.clone() });
+                let table = observations.outbox_table.clone();
+                findings.push(Finding::AbandonedEntries { module: module.clone(), table });
             }
         }
         self.episodes.retain(|_, episode| episode.last_seen == now);

@@ -57,9 +57,9 @@ pub(crate) enum Finding {
     #[error(
         "the store contains events or calls from `{module}` that will never be delivered because the module was \
          removed or no longer has an outbox; deploy a version that restores it, or discard them with `DELETE FROM \
-         outpost_outbox WHERE module = '{module}'`"
+         {table} WHERE module = '{module}'`"
     )]
-    AbandonedEntries { module: String },
+    AbandonedEntries { module: String, table: String },
 }
 
 /// Describes a holder, followed by the remedy.

@@ -8,6 +8,8 @@ pub(crate) struct Observations {
     pub(super) expiry: ExpiryStatus,
     /// Modules that have outbox entries which no node is going to deliver.
     pub(super) abandoned_senders: Vec<String>,
+    /// The qualified name of the table that holds those entries.
+    pub(super) outbox_table: String,
     /// Size of SQLite's write-ahead log in bytes, or 0 if the log has been fully checkpointed.
     pub(super) pending_log_bytes: u64,
     pub(super) server: Option<ServerState>,

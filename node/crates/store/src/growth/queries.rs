@@ -15,14 +15,15 @@ use crate::{
 const SERVER: &str = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint, current_setting('autovacuum'), \
                       current_setting('track_counts')";
 
-const TABLES: &str = "SELECT relname::text, \
+const TABLES: &str = "SELECT oid::regclass::text, \
          pg_stat_get_dead_tuples(oid) + pg_stat_get_dead_tuples(reltoastrelid), \
          pg_stat_get_live_tuples(oid) + pg_stat_get_live_tuples(reltoastrelid), \
          (SELECT count(*) FROM pg_options_to_table(reloptions) \
           WHERE CASE option_name WHEN 'autovacuum_enabled' THEN NOT option_value::boolean END) \
      FROM pg_class WHERE oid = ANY (ARRAY[ \
-         'outpost_positions', 'outpost_outbox', 'outpost_answers', 'outpost_entities' \
-     ]::regclass[]::oid[]) ORDER BY relname";
+         'outpost_positions'::regclass, 'outpost_outbox'::regclass, 'outpost_answers'::regclass, \
+         'outpost_entities'::regclass \
+     ]::oid[]) ORDER BY relname";
 
 /// Finds the holder of the oldest transaction ID that matters to our database.
 ///
@@ -63,7 +64,8 @@ pub(crate) async fn observe(
     expiry: ExpiryStatus,
 ) -> Result<Observations, StoreError> {
     let abandoned_senders = abandoned_senders(database, cluster, senders).await?;
-    let mut observations = Observations { expiry, abandoned_senders, ..Observations::default() };
+    let outbox_table = database.qualify("outpost_outbox");
+    let mut observations = Observations { expiry, abandoned_senders, outbox_table, ..Observations::default() };
     match database.dialect() {
         Dialect::Sqlite => {
             observations.pending_log_bytes = database.with_timeout(database.engine.checkpoint_log()).await?;

@@ -1,4 +1,5 @@
--- The PostgreSQL schema of the built-in store, except for `outpost_fence`, which `dialect.rs` defines.
+-- The PostgreSQL schema of the built-in store, except for `outpost_fence`, which `dialect.rs` defines. Names are
+-- qualified before the script runs.
 --
 -- Several tables turn over much faster than their size suggests, so they have their own autovacuum settings. Truncation
 -- is disabled where a table is often empty, because it takes an exclusive lock that would stall commits.

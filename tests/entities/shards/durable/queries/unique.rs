@@ -97,7 +97,7 @@ async fn check_conflicts_share_batches(engine: &Engine, cluster: &TestCluster, c
 async fn claim_survives_a_lost_response_and_waits_for_other_sessions_outside_its_batch_on_postgres() {
     let server = Postgres::database().await;
     let (setup, proxy) = behind_store_proxy(&server).await;
-    let (session, connection) = tokio_postgres::connect(&server.url(), NoTls).await.unwrap();
+    let (session, connection) = tokio_postgres::connect(&server.session_url(), NoTls).await.unwrap();
     tokio::runtime::Handle::current().spawn(connection);
     let engine = Engine::Postgres(server);
     let (_cluster, cards, rig) = start_cards(setup, indexed).await;
