@@ -89,6 +89,9 @@ impl PgServer {
     /// Parses a libpq connection URL.
     pub fn new(settings: &StoreSettings) -> Result<Self, UrlError> {
         let url = Arc::new(PgUrl::parse(settings.url.expose(), settings.ca_file.clone())?);
+        if !url.ignored.is_empty() {
+            tracing::warn!(options = url.ignored.join(", "), "ignoring unknown connection options in `store.url`");
+        }
         Ok(Self { url, password_file: settings.password_file.clone() })
     }
 

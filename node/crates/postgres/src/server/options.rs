@@ -1,4 +1,4 @@
-//! Interprets libpq's connection options, one at a time.
+//! Interprets the connection options of libpq and sqlx, one at a time.
 
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
@@ -40,7 +40,7 @@ pub(super) enum OptionError {
     Unsupported(&'static str),
 }
 
-/// The options that have been set so far. As in libpq, the last occurrence of an option wins.
+/// The options that have been set so far. The last occurrence of an option wins, except that `options` adds up.
 #[derive(Debug)]
 pub(super) struct PgOptions {
     /// The options that are passed on to the driver.
@@ -52,6 +52,8 @@ pub(super) struct PgOptions {
     pub(super) connect_timeout: Option<Duration>,
     pub(super) fallback_application_name: Option<String>,
     pub(super) tls: TlsOptions,
+    /// Names of the unknown options, which are presumably meant for another client.
+    pub(super) ignored: Vec<String>,
 }
 
 /// The TLS options as they were written, before applying defaults and checking for conflicts.
@@ -81,11 +83,16 @@ impl PgOptions {
             connect_timeout: None,
             fallback_application_name: None,
             tls: TlsOptions::default(),
+            ignored: Vec::new(),
         }
     }
 
     /// Applies an option. The value must already be percent-decoded.
     pub(super) fn set(&mut self, name: &str, value: &str) -> Result<(), OptionError> {
+        if let Some(parameter) = name.strip_prefix("options[").and_then(|rest| rest.strip_suffix(']')) {
+            let escaped = value.replace('\\', "\\\\").replace(' ', "\\ ");
+            return self.set("options", &format!("-c {parameter}={escaped}"));
+        }
         let config = &mut self.config;
         let tls = &mut self.tls;
         match name {
@@ -96,7 +103,10 @@ impl PgOptions {
             "user" => _ = config.user(value),
             "password" => _ = config.password(value),
             "dbname" => _ = config.dbname(value),
-            "options" => _ = config.options(value),
+            "options" => match config.get_options() {
+                Some(earlier) => _ = config.options(format!("{earlier} {value}")),
+                None => _ = config.options(value),
+            },
             "application_name" => _ = config.application_name(value),
             "fallback_application_name" => self.fallback_application_name = Some(value.to_owned()),
             "connect_timeout" => self.connect_timeout = seconds(value)?,
@@ -116,11 +126,11 @@ impl PgOptions {
             }
             "channel_binding" => _ = config.channel_binding(choose(value, &CHANNEL_BINDINGS)?),
             "sslnegotiation" => _ = config.ssl_negotiation(choose(value, &NEGOTIATIONS)?),
-            "sslmode" => tls.mode = Some(choose(value, &TLS_MODES)?),
+            "sslmode" | "ssl-mode" => tls.mode = Some(choose(value, &TLS_MODES)?),
             "ssl" => tls.is_required = choose(value, &[("true", true)])?,
-            "sslrootcert" => tls.root = path(value),
-            "sslcert" => tls.certificate = path(value),
-            "sslkey" => tls.key = path(value),
+            "sslrootcert" | "ssl-root-cert" | "ssl-ca" => tls.root = path(value),
+            "sslcert" | "ssl-cert" => tls.certificate = path(value),
+            "sslkey" | "ssl-key" => tls.key = path(value),
             "sslcertmode" if value == "require" => {
                 return Err(OptionError::Unsupported(
                     "the driver cannot check that the server requested a certificate",
@@ -146,6 +156,7 @@ fn check_ignorable(name: &str, value: &str) -> Result<(), OptionError> {
         ("target_session_attrs", _) => return one_of(value, &["any", "read-write", "primary", "prefer-standby"]),
         ("load_balance_hosts", _) => return one_of(value, &["disable", "random"]),
         ("client_encoding", _) => return one_of(value, &["UTF8", "UTF-8", "UNICODE", "auto"]),
+        ("statement-cache-capacity", _) => return Ok(()),
         ("sslcompression", _) => return one_of(value, &["0", "1"]),
         ("gssencmode", "require") => "GSSAPI encryption is not implemented; use `sslmode=verify-full` instead",
         ("gssencmode", _) => return one_of(value, &["disable", "prefer"]),
@@ -169,6 +180,16 @@ fn check_ignorable(name: &str, value: &str) -> Result<(), OptionError> {
         _ => return Err(OptionError::Unknown),
     };
     Err(OptionError::Unsupported(reason))
+}
+
+/// Returns `true` if ignoring an unknown option could weaken the connection or select the wrong database.
+pub(super) fn is_sensitive(name: &str) -> bool {
+    const SENSITIVE: [&str; 9] =
+        ["host", "hostaddr", "port", "dbname", "user", "password", "channel_binding", "gssencmode", "require_auth"];
+    let name = name.to_ascii_lowercase();
+    name.contains("ssl")
+        || name.contains("tls")
+        || SENSITIVE.iter().any(|known| strsim::jaro_winkler(known, &name) > 0.85)
 }
 
 fn expected(description: &str) -> OptionError {
@@ -224,5 +245,7 @@ fn seconds(value: &str) -> Result<Option<Duration>, OptionError> {
 }
 
 fn path(value: &str) -> Option<PathBuf> {
-    (!value.is_empty()).then(|| value.into())
+    // sqlx adds this prefix when it generates a URL. See `findings/sqlx-url-prefixes-certificate-paths.sh`.
+    let path = value.strip_prefix("file: ").unwrap_or(value);
+    (!path.is_empty()).then(|| path.into())
 }

@@ -1,4 +1,4 @@
-//! Parses PostgreSQL connection URLs by the rules of libpq.
+//! Parses PostgreSQL connection URLs by the rules of libpq, with the extensions of sqlx.
 //!
 //! ```text
 //! postgres://[USER[:PASSWORD]@][HOST[:PORT][,...]][/DATABASE][?OPTION=VALUE[&...]]
@@ -16,7 +16,7 @@ use tokio_postgres::{
 };
 
 use super::{
-    options::{DEFAULT_PORT, OptionError, PgOptions},
+    options::{DEFAULT_PORT, OptionError, PgOptions, is_sensitive},
     tls::{ClientCertificate, TlsMode, TlsSettings},
 };
 
@@ -67,6 +67,8 @@ pub(super) struct PgUrl {
     pub(super) tls: TlsSettings,
     /// Timeout for connecting to one address, including TLS and authentication.
     pub(super) connect_timeout: Option<Duration>,
+    /// Names of the options that have no effect because they are unknown.
+    pub(super) ignored: Vec<String>,
 }
 
 /// An entry in the URL's list of hosts.
@@ -101,7 +103,7 @@ impl PgUrl {
         if config.get_application_name().is_none() {
             config.application_name(options.fallback_application_name.as_deref().unwrap_or("outpost"));
         }
-        Ok(Self { hosts, config, tls, connect_timeout: options.connect_timeout })
+        Ok(Self { hosts, config, tls, connect_timeout: options.connect_timeout, ignored: options.ignored })
     }
 }
 
@@ -193,6 +195,8 @@ fn parse_query(query: &str, options: &mut PgOptions) -> Result<(), UrlError> {
             Err(_) if follows_password || pairs[index..].iter().any(|later| later.contains('@')) => {
                 return Err(UrlError::HiddenOption(index + 1));
             }
+            // Hosting providers add options for popular clients, such as `pgbouncer=true`.
+            Err(UrlError::UnknownOption(name)) if !is_sensitive(&name) => options.ignored.push(name),
             Err(error) => return Err(error),
         }
     }
@@ -203,13 +207,15 @@ fn parse_query(query: &str, options: &mut PgOptions) -> Result<(), UrlError> {
 fn parse_option(pair: &str, position: usize, options: &mut PgOptions) -> Result<String, UrlError> {
     let (name, value) = pair.split_once('=').ok_or(UrlError::MalformedOption(position))?;
     let option = decode(name)?;
-    let is_name = option.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+    let is_name = option.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._[]".contains(&byte));
     // A second `=` suggests a mistyped separator, as in `sslmode=require;password=...`.
-    let has_extra_value = value.contains('=') && !matches!(option.as_str(), "options" | "password");
+    let has_extra_value = value.contains('=') && option != "password" && !option.starts_with("options");
     if !is_name || has_extra_value {
         return Err(UrlError::MalformedOption(position));
     }
-    let value = decode(value)?;
+    // sqlx encodes a space as `+`, and libpq doesn't. Neither of these prefixes would be valid with a literal `+`.
+    let is_form_encoded = option != "password" && (value.starts_with("-c+") || value.starts_with("file%3A+"));
+    let value = if is_form_encoded { decode(&value.replace('+', " "))? } else { decode(value)? };
     match options.set(&option, &value) {
         Ok(()) => Ok(option),
         Err(OptionError::Unknown) => Err(UrlError::UnknownOption(option)),

@@ -68,6 +68,27 @@ fn options_use_the_units_of_libpq() {
 }
 
 #[test]
+fn options_of_sqlx_are_understood() {
+    let url = parse(
+        "postgres://db?ssl-mode=verify-ca&ssl-ca=ca.pem&ssl-cert=a+b.pem&ssl-key=file%3A+%2Fmy+keys%2Fa%2Bb\
+         &statement-cache-capacity=100&options=-c+a%3D1&options[b]=x%20y&options%5Bc%5D=3",
+    );
+    assert_eq!((url.tls.mode, url.tls.root_file), (TlsMode::VerifyCa, Some("ca.pem".into())));
+    let client = url.tls.client.unwrap();
+    assert_eq!((client.certificate, client.key), ("a+b.pem".into(), "/my keys/a+b".into()));
+    assert_eq!(url.config.get_options(), Some(r"-c a=1 -c b=x\ y -c c=3"));
+    assert_eq!(url.ignored, [""; 0]);
+}
+
+#[test]
+fn options_for_other_clients_are_ignored() {
+    let names = ["pgbouncer", "supa", "schema", "pool", "pool_timeout", "connection_limit", "uselibpqcompat"];
+    let url = parse(&format!("postgres://me:sesame@db/shop?{}=1&sslmode=require", names.join("=1&")));
+    assert_eq!(url.ignored, names);
+    assert_eq!(url.tls.mode, TlsMode::Require);
+}
+
+#[test]
 fn server_is_verified_unless_it_is_local_or_the_url_says_otherwise() {
     for (url, mode, verification) in [
         ("localhost,127.0.0.1,[::1],%2Ftmp", TlsMode::Disable, Verification::None),
@@ -100,8 +121,9 @@ fn sni_can_be_disabled() {
 #[test]
 fn errors_name_the_option_and_the_remedy() {
     for (url, part) in [
-        ("me:sesame@db/shop?pool_size=5", "unknown connection option `pool_size`"),
-        ("db/shop?pool_size=5&password=sesame", "unknown connection option `pool_size`"),
+        ("me:sesame@db/shop?sslaccept=strict", "unknown connection option `sslaccept`"),
+        ("db/shop?chanel_binding=require&password=sesame", "unknown connection option `chanel_binding`"),
+        ("db?dbnmae=shop", "unknown connection option `dbnmae`"),
         ("db?sslmode=on", "invalid value `on` for connection option `sslmode`; expected `disable` or"),
         ("db?sslmode=", "invalid value `` for connection option `sslmode`"),
         ("db?port=0", "expected a number from 1 to 65535"),
