@@ -10,6 +10,7 @@ use std::{
 use outpost_testkit::{until, within};
 use outpost_tests::{
     frames::PREFACE,
+    ports,
     v1::{Answer, Ask, Deed, kinds_client::KindsClient},
 };
 use tokio::{
@@ -490,4 +491,15 @@ async fn custom_command_receives_resource_and_arguments() {
     let failed = run(&["migrate", "users", "--set", "resources.main-db.url=there", "--", "--all"]).await;
     assert_eq!(err(&failed), "resources: error: command `migrate` failed: there lacks users and --all\n");
     assert_eq!(failed.status.code(), Some(1));
+}
+
+#[tokio::test]
+async fn port_variable_serves_ipv4_and_ipv6() {
+    let port = ports::reserve().port();
+    let mut command = command(&["--admin-listen", "127.0.0.1:0", "--cluster-listen", "127.0.0.1:0"]);
+    let _server = command.env("PORT", port.to_string()).stderr(Stdio::null()).spawn().unwrap();
+    for host in ["127.0.0.1", "[::1]"] {
+        let client = KindsClient::new(Channel::from_shared(format!("http://{host}:{port}")).unwrap().connect_lazy());
+        until(host, async || client.clone().unary(Ask::default()).await.map_err(|it| it.to_string())).await;
+    }
 }

@@ -54,7 +54,7 @@ impl AddressSetting {
 
     fn bind(&self) -> io::Result<TcpSocket> {
         let address = self.address.address();
-        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+        let socket = net::tcp_socket(address)?;
         // SO_REUSEADDR lets us rebind a fixed port while connections from a previous process are still in TIME_WAIT. An
         // ephemeral port doesn't need it, and leaving it off prevents another process from taking the port before we
         // start listening.

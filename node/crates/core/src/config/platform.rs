@@ -37,7 +37,8 @@ pub(super) fn defaults(tree: &Table, environment: &[(String, String)]) -> Vec<(&
     if get("ingress", "listen").is_none()
         && let Some((port, origin)) = variable(PORT)
     {
-        defaults.push(("ingress.listen", quoted(&format!("0.0.0.0:{port}")), origin.clone()));
+        let host = if net::has_ipv6() { "[::]" } else { "0.0.0.0" };
+        defaults.push(("ingress.listen", quoted(&format!("{host}:{port}")), origin.clone()));
         // Platforms that set this variable terminate TLS in their own proxy.
         if get("ingress", "allow_plaintext").is_none() {
             defaults.push(("ingress.allow_plaintext", "true".to_owned(), origin));

@@ -84,7 +84,12 @@ pub struct MovableStream {
 
 impl MovableStream {
     pub fn new(stream: TcpStream, follows: Option<Arc<Relocation>>) -> Self {
-        Self { info: stream.connect_info(), stream: Some(stream), follows }
+        let mut info = stream.connect_info();
+        // A dual-stack listener reports IPv4 addresses as `::ffff:a.b.c.d`, which applications don't expect.
+        for address in [&mut info.local_addr, &mut info.remote_addr].into_iter().flatten() {
+            address.set_ip(address.ip().to_canonical());
+        }
+        Self { info, stream: Some(stream), follows }
     }
 
     fn stream(&mut self) -> io::Result<Pin<&mut TcpStream>> {
@@ -132,5 +137,20 @@ impl AsyncWrite for MovableStream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.stream()?.poll_shutdown(cx)
+    }
+}
+
+#[cfg(all(test, not(outpost_simulation)))]
+mod tests {
+    use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn ipv4_client_of_a_dual_stack_listener_has_an_ipv4_address() {
+        let listener = net::TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).await.unwrap();
+        let _client = TcpStream::connect((Ipv4Addr::LOCALHOST, listener.local_addr().unwrap().port())).await.unwrap();
+        let stream = MovableStream::new(listener.accept().await.unwrap().0, None);
+        assert_eq!(stream.connect_info().remote_addr().unwrap().ip(), IpAddr::from(Ipv4Addr::LOCALHOST));
     }
 }

@@ -8,7 +8,7 @@ mod simulated;
 
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, ToSocketAddrs as _},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _},
 };
 
 #[cfg(not(outpost_simulation))]
@@ -18,12 +18,28 @@ pub use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket, lookup_host};
 pub use simulated::*;
 
 /// Returns `true` if a UDP socket can be bound to `address`.
-pub async fn can_bind_udp(address: std::net::SocketAddr) -> bool {
+pub async fn can_bind_udp(address: SocketAddr) -> bool {
     #[cfg(not(outpost_simulation))]
     return UdpSocket::bind(address).await.is_ok();
     // Simulated ports are assigned explicitly and never conflict with other processes.
     #[cfg(outpost_simulation)]
     std::future::ready(address.port() > 0).await
+}
+
+/// Creates a socket that can be bound to `address`. For `[::]`, it accepts IPv4 as well, whatever the system's default.
+pub fn tcp_socket(address: SocketAddr) -> io::Result<TcpSocket> {
+    if address.is_ipv4() {
+        return TcpSocket::new_v4();
+    }
+    let socket = TcpSocket::new_v6()?;
+    #[cfg(not(outpost_simulation))]
+    socket2::SockRef::from(&socket).set_only_v6(false)?;
+    Ok(socket)
+}
+
+/// Returns `true` if the kernel supports IPv6 sockets, whether or not any interface has an IPv6 address.
+pub(crate) fn has_ipv6() -> bool {
+    std::net::UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok()
 }
 
 /// Returns the IP address at which other machines can most likely reach this one. May block on a DNS lookup.

@@ -175,7 +175,7 @@ impl ConnectionContext {
     ) -> Option<(BodySender, ConnectionLifecycle)> {
         let peer_address = stream.connect_info().remote_addr();
         let requester = Requester::new(peer_address.map_or(0, |address| network(address.ip())), number);
-        let address = peer_address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip().to_canonical());
+        let address = peer_address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip());
         let client = RemoteClient { requester, remote: ConnectionInfo::new(address, self.tls.is_some()) };
         let Some(acceptor) = &self.tls else {
             return self.serve_http(stream, streams, client, activity, None, ConnectionLifetime::default()).await;
