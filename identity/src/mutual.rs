@@ -40,6 +40,7 @@ pub struct Credentials {
     pub optional_auth: Arc<ServerConfig>,
     /// Client configuration for outgoing connections.
     pub client: Arc<ClientConfig>,
+    chain: Vec<CertificateDer<'static>>,
     server_verifier: ServerVerifier,
 }
 
@@ -135,7 +136,7 @@ impl Credentials {
         };
         let optional_auth = server(optional_auth)?;
         let server = server(clients)?;
-        let client = client(provider, server_verifier.clone())?.with_client_auth_cert(chain, key)?;
+        let client = client(provider, server_verifier.clone())?.with_client_auth_cert(chain.clone(), key)?;
         let renew = from + expires.saturating_sub(from) * 2 / 3;
         Ok(Self {
             identity,
@@ -144,8 +145,16 @@ impl Credentials {
             server,
             optional_auth,
             client: finish_client_config(client),
+            chain,
             server_verifier,
         })
+    }
+
+    /// Returns `true` if a peer with the same CAs would accept this certificate at time `now` (relative to the Unix
+    /// epoch).
+    #[must_use]
+    pub fn is_valid(&self, now: Duration) -> bool {
+        self.accepts_chain(&self.chain, now)
     }
 
     /// Returns `true` if a previously presented certificate chain is still valid at time `now` (relative to the Unix

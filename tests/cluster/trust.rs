@@ -22,6 +22,7 @@ use outpost_tests::{
     authority::{Authority, Kind, OTHER_SECRET, SECRET, connection, nameless, node, operator, replace, wall},
     cluster::{self, TestCluster},
     load::Load,
+    scrape::probe,
     v1::{Ask, kinds_client::KindsClient},
     witness::{self, Book},
 };
@@ -458,6 +459,32 @@ async fn unusable_trust_files_are_reported_and_not_applied() {
         false => Err(format!("{:?}", view.problems)),
     };
     cluster.wait_until_at("n1", "the problem to be resolved", resolved).await;
+}
+
+/// INV-17: such a node can't reach any module on another node.
+#[tokio::test]
+async fn node_is_not_ready_while_its_certificate_is_expired() {
+    let authority = Arc::new(Authority::new());
+    let (mut cluster, book) = secured(1, &authority).await;
+    cluster.stop("n1").await;
+    let dir = cluster::trust_of(&cluster, "n1");
+    let install = |kind| {
+        let (certificate, key) = authority.issue(&node("n1"), kind);
+        replace(&dir.join("n1.key"), &key);
+        replace(&dir.join("n1.pem"), &certificate);
+    };
+    let sources = cluster.sources("n1").set("health.listen", "127.0.0.1:0");
+    let app = witness::app("n1", &book);
+    install(Kind::Brief);
+    let running = app.start(&sources).await.unwrap();
+    let responds = async |code, part| match probe(running.health_address().unwrap(), "/readyz").await {
+        Ok((status, body)) if status == code && body.contains(part) => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+
+    until("the certificate to expire", async || responds(503, "renew `trust.certificate`").await).await;
+    install(Kind::Good);
+    until("the node to be ready again", async || responds(200, "ok").await).await;
 }
 
 fn cordon(node: &str, cordoned: bool) -> CordonRequest {

@@ -225,7 +225,8 @@ impl<'a> Startup<'a> {
 
     fn serve_probes(&mut self, listener: TcpListener) -> Option<SocketAddr> {
         let address = listener.local_addr().ok();
-        self.tasks.spawn(health::serve(listener, self.phase.subscribe(), self.info()).boxed());
+        let tls = self.credentials.for_nodes.clone();
+        self.tasks.spawn(health::serve(listener, self.phase.subscribe(), self.info(), tls).boxed());
         address
     }
 

@@ -71,9 +71,6 @@ impl NodeTls {
     }
 
     fn derive(secret: ClusterSecret, node: &NodeId) -> Result<Self, TrustError> {
-        fn now() -> Duration {
-            Duration::from_millis(clock::wall().0)
-        }
         let role = Role::Node(node.to_string());
         let credentials = FileValue::generated(
             move || secret.issue(role.clone(), now()).map_err(|error| TrustError::Secret(error.to_string())),
@@ -85,6 +82,11 @@ impl NodeTls {
     /// Returns the identity in this node's certificate, or `None` if TLS is disabled.
     pub fn identity(&self) -> Option<Identity> {
         self.credentials.as_ref().map(|credentials| credentials.current().identity.clone())
+    }
+
+    /// Returns `true` if this node's certificate or one of its intermediates has expired, so that peers reject it.
+    pub fn is_invalid(&self) -> bool {
+        self.credentials.as_ref().is_some_and(|credentials| !credentials.now().is_valid(now()))
     }
 
     /// Returns the files to watch for changes, or `None` if TLS is disabled.
@@ -148,6 +150,10 @@ impl NodeTls {
             async move { trust.connect(address, node.as_ref()).await.map(|(stream, _)| TokioIo::new(stream)) }
         })
     }
+}
+
+fn now() -> Duration {
+    Duration::from_millis(clock::wall().0)
 }
 
 pub(crate) fn permission_denied(problem: String) -> io::Error {

@@ -16,6 +16,7 @@ use std::{
 use http::{Method, StatusCode, request::Parts};
 use outpost_core::machine::TcpListener;
 use outpost_proto::text::names;
+use outpost_security::NodeTls;
 use tokio::sync::watch;
 
 use crate::{
@@ -64,9 +65,9 @@ impl NodePhase {
 }
 
 /// Serves health probes until the returned future is dropped.
-pub async fn serve(listener: TcpListener, phase: watch::Receiver<NodePhase>, node_info: Arc<NodeInfo>) {
+pub async fn serve(listener: TcpListener, phase: watch::Receiver<NodePhase>, node_info: Arc<NodeInfo>, tls: NodeTls) {
     plain_http::serve(listener, "health.listen", REQUEST_TIMEOUT, move |request: Parts| {
-        ready(respond(&request.method, request.uri.path(), *phase.borrow(), readiness_problem(&node_info)))
+        ready(respond(&request.method, request.uri.path(), *phase.borrow(), readiness_problem(&node_info, &tls)))
     })
     .await;
 }
@@ -74,7 +75,10 @@ pub async fn serve(listener: TcpListener, phase: watch::Receiver<NodePhase>, nod
 /// Returns the reason this node should not receive traffic or let a rolling update proceed, if any.
 ///
 /// Error details are omitted because the endpoint is unauthenticated.
-fn readiness_problem(node_info: &NodeInfo) -> Option<String> {
+fn readiness_problem(node_info: &NodeInfo, tls: &NodeTls) -> Option<String> {
+    if tls.is_invalid() {
+        return Some("this node's certificate is no longer valid; renew `trust.certificate`\n".to_owned());
+    }
     if node_info.is_isolated.load(Relaxed) {
         return Some("this node cannot reach the rest of its cluster\n".to_owned());
     }
