@@ -2,6 +2,7 @@
 
 use crate::{
     check::{Model, SearchFailure, explore},
+    coordination::{self, Coordination},
     entities::Entities,
     protocol::{Class, Protocol},
     rule::{Rule, Rules},
@@ -27,6 +28,8 @@ pub enum Subject {
     Entities(Entities),
     /// The model of succession.
     Succession(Succession),
+    /// The model of coordination through the store.
+    Coordination(Coordination),
 }
 
 /// The result of a check.
@@ -53,6 +56,7 @@ impl Subject {
             Self::Splits(splits) => outcome(splits),
             Self::Entities(entities) => outcome(entities),
             Self::Succession(succession) => outcome(succession),
+            Self::Coordination(coordination) => outcome(coordination),
         }
     }
 
@@ -65,6 +69,7 @@ impl Subject {
             Self::Splits(_) => Self::Splits(Splits(rules)),
             Self::Entities(entities) => Self::Entities(Entities { rules, ..entities }),
             Self::Succession(succession) => Self::Succession(Succession { rules, ..succession }),
+            Self::Coordination(coordination) => Self::Coordination(Coordination { rules, ..coordination }),
         }
     }
 }
@@ -143,6 +148,18 @@ const DURABLE_CLOCK: Succession = Succession { has_stopped_clocks: true, ..DURAB
 const JOB: Succession = Succession { workload: Workload::Job, ..DURABLE };
 const JOB_CLOCK: Succession = Succession { has_stopped_clocks: true, ..JOB };
 
+const fn store(budget: coordination::Budget, has_outages: bool) -> Subject {
+    Subject::Coordination(Coordination { rules: Rules::ALL, budget, has_outages })
+}
+
+const STORE_IDLE: coordination::Budget = coordination::Budget { moves: 0, suspicions: 0, crashes: 0, failovers: 0 };
+const STORE_NODES: Subject = store(coordination::Budget { moves: 1, suspicions: 2, crashes: 1, ..STORE_IDLE }, false);
+const STORE_OUTAGE: Subject = store(coordination::Budget { suspicions: 1, crashes: 1, ..STORE_IDLE }, true);
+const STORE_FAILOVER: Subject =
+    store(coordination::Budget { moves: 1, suspicions: 1, failovers: 1, ..STORE_IDLE }, false);
+const STORE_CRASH: Subject = store(coordination::Budget { moves: 1, crashes: 1, failovers: 1, ..STORE_IDLE }, false);
+const STORE_FAILOVERS: Subject = store(coordination::Budget { moves: 1, failovers: 2, ..STORE_IDLE }, false);
+
 const fn votes(elections: u8, changes: u8, losses: u8) -> voters::Budget {
     voters::Budget { elections, changes, losses, stops: 0, timed_request: false }
 }
@@ -190,6 +207,11 @@ pub const ALL: &[Configuration] = &[
     small("succession-job", "a job; partitions as well", Subject::Succession(JOB)),
     small("succession-durable-clock", "a durable module; clocks stop as well", Subject::Succession(DURABLE_CLOCK)),
     small("succession-job-clock", "a job; clocks stop as well", Subject::Succession(JOB_CLOCK)),
+    small("store-nodes", "a move, two slow nodes, a crash", STORE_NODES),
+    small("store-outage", "a slow node, a crash, any number of outages", STORE_OUTAGE),
+    small("store-failover", "a move, a slow node, the database goes back in time", STORE_FAILOVER),
+    small("store-crash", "a move, a crash, the database goes back in time", STORE_CRASH),
+    small("store-failovers", "a move, the database goes back in time twice", STORE_FAILOVERS),
     slow("ephemeral-both", "a move, a crash, a lease expires", protocol(Class::Ephemeral, BOTH, 1)),
     slow("ephemeral-much", "a move, two leases expire, the leader changes", protocol(Class::Ephemeral, MUCH, 1)),
     slow("ephemeral-any", "any number of moves, a lease expires", protocol(Class::Ephemeral, ANY_MOVES_LEASE, 1)),
@@ -230,6 +252,19 @@ impl Rule {
             // Unlike the leases, these two rules must also work while clocks are stopped.
             Self::EpochHasEra => Subject::Succession(DURABLE_CLOCK),
             Self::CopyBeforeJob => Subject::Succession(JOB_CLOCK),
+            Self::RenewalFromSending | Self::WatchForALease | Self::EvictIfUnchanged | Self::EvictionMarksLease => {
+                STORE_NODES
+            }
+            Self::EvictedNodeRenews | Self::AnyNodeDecides => {
+                store(coordination::Budget { suspicions: 1, crashes: 1, ..STORE_IDLE }, false)
+            }
+            Self::WatchWithoutGaps => STORE_OUTAGE,
+            Self::ReloadOnNewInstance
+            | Self::PushInInstance
+            | Self::ContinueOnlyIfServing
+            | Self::AdoptAfterALease
+            | Self::EpochsPerInstance => STORE_FAILOVER,
+            Self::AppendInInstance => STORE_FAILOVERS,
             _ if self.is_of_voters() => self.missed_by_voters(),
             _ => self.missed_by_part(),
         };

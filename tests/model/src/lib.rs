@@ -35,7 +35,8 @@
 //! The protocol requires a single log, and leaders that stop granting leases once they are replaced. Both properties
 //! depend on the voters, which are modeled separately in [`voters`]. Shards follow the same protocol as modules, and
 //! [`splits`] and [`entities`] cover their additional behavior. [`succession`] checks the design for replacing a cluster
-//! that has lost its majority. All models use the same checker.
+//! that has lost its majority, and [`coordination`] the design that is to replace both it and the voters. All models use
+//! the same checker.
 //!
 //! # Why not stateright?
 //!
@@ -52,6 +53,8 @@
 
 pub mod check;
 pub mod configuration;
+pub mod coordination;
+pub mod described_step;
 pub mod entities;
 pub mod protocol;
 pub mod real;

@@ -119,6 +119,34 @@ pub enum Rule {
     /// A heartbeat never replaces the copy with an older one.
     CopyOnlyAdvances,
 
+    // Coordination through the store.
+    /// A lease is measured from sending the renewal rather than from the arrival of the response.
+    RenewalFromSending,
+    /// A node is only evicted once its heartbeat has stood still for a lease.
+    WatchForALease,
+    /// That wait starts again whenever the watching node has not been able to read the heartbeat.
+    WatchWithoutGaps,
+    /// An eviction fails if the heartbeat has changed since the wait began.
+    EvictIfUnchanged,
+    /// An eviction writes its position to the lease row, and a renewal whose snapshot is older grants no lease.
+    EvictionMarksLease,
+    /// An evicted node renews its lease as before, without a restart.
+    EvictedNodeRenews,
+    /// Any node can append to the log, without a leader or a majority.
+    AnyNodeDecides,
+    /// An entry is only appended in the instance of the store that it was meant for.
+    AppendInInstance,
+    /// A node that finds a new instance reads the log again, even if the log has become shorter.
+    ReloadOnNewInstance,
+    /// A node ignores pushed entries that come from another instance.
+    PushInInstance,
+    /// Until a new instance is adopted, a lease only covers what a node is still serving and the log still assigns to it.
+    ContinueOnlyIfServing,
+    /// A node only adopts a new instance once it has known it for a lease.
+    AdoptAfterALease,
+    /// An adoption moves all epochs into a range that no earlier instance can have used.
+    EpochsPerInstance,
+
     // The voters.
     /// Only confirmations received after a lease request count toward granting it.
     ConfirmAfterAsking,
@@ -165,11 +193,11 @@ impl Rule {
 
 /// A set of enabled rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Rules(u64);
+pub struct Rules(u128);
 
 impl Rules {
     /// All rules.
-    pub const ALL: Self = Self(u64::MAX);
+    pub const ALL: Self = Self(u128::MAX);
 
     /// Returns the set without one rule.
     #[must_use]

@@ -23,10 +23,9 @@
 //!
 //! INV-1 has one more exception, which [`Succession::has_partitions`] describes.
 
-use std::fmt;
-
 use crate::{
     check::Model,
+    described_step::{self, Step},
     rule::{Rule, Rules},
     world::Broken,
 };
@@ -35,6 +34,8 @@ mod world;
 
 pub use world::World;
 use world::{Cluster, Epoch, Heartbeat, LEASE, Process, Record, Request, Watch};
+
+type Steps<'a> = described_step::Steps<'a, World>;
 
 /// The succession model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,47 +62,6 @@ pub enum Workload {
     Durable,
     /// A job that is due once.
     Job,
-}
-
-/// A step of the model.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Step {
-    /// The process that takes the step, if any.
-    process: Option<usize>,
-    text: &'static str,
-    is_fault: bool,
-}
-
-impl fmt::Display for Step {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.process {
-            Some(id) => write!(f, "process {id} {}", self.text),
-            None => f.write_str(self.text),
-        }
-    }
-}
-
-/// Collects the enabled steps of one state.
-struct Steps<'a> {
-    world: &'a World,
-    process: Option<usize>,
-    enabled: Vec<(Step, World)>,
-}
-
-impl Steps<'_> {
-    fn add(&mut self, text: &'static str, change: impl FnOnce(&mut World)) {
-        self.push(text, false, change);
-    }
-
-    fn add_fault(&mut self, text: &'static str, change: impl FnOnce(&mut World)) {
-        self.push(text, true, change);
-    }
-
-    fn push(&mut self, text: &'static str, is_fault: bool, change: impl FnOnce(&mut World)) {
-        let mut world = self.world.clone();
-        change(&mut world);
-        self.enabled.push((Step { process: self.process, text, is_fault }, world));
-    }
 }
 
 impl Succession {
@@ -323,7 +283,7 @@ impl Model for Succession {
     }
 
     fn steps(&self, world: &World) -> Vec<(Step, World)> {
-        let mut steps = Steps { world, process: None, enabled: Vec::new() };
+        let mut steps = Steps::new(world);
         self.clock_steps(world, &mut steps);
         self.store_steps(world, &mut steps);
         for (id, process) in world.processes.iter().enumerate() {

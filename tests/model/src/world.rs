@@ -382,6 +382,10 @@ pub enum Broken {
     WriteOfReplacedCluster,
     /// A successor ran a job without knowing that it had already started.
     JobTwice,
+    /// INV-1: The module was served in a lower epoch than before.
+    EpochDecreases,
+    /// A node was evicted before it had had a whole lease in which to reach the store.
+    EvictedDuringOutage,
 }
 
 impl std::fmt::Display for Broken {
@@ -403,6 +407,8 @@ impl std::fmt::Display for Broken {
             Self::LeaseCountedTooEarly => "a leader measures leases from a time before a granted request",
             Self::CommittedEntryLost => "a later leader is missing a committed entry",
             Self::WriteOfReplacedCluster => "INV-12: the store accepts a write from a replaced cluster",
+            Self::EpochDecreases => "INV-1: the module is served in a lower epoch than before",
+            Self::EvictedDuringOutage => "a node is evicted because the store was unreachable",
             Self::JobTwice => "a successor runs a job that has already started",
         })
     }

@@ -48,6 +48,12 @@ fn protocol_holds_without_reductions_and_with_failing_jobs() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn protocol_holds_with_the_log_in_the_store() {
+    holds("store");
+}
+
+#[test]
 fn protocol_holds_for_splits_and_entities() {
     holds("shards");
 }
