@@ -474,9 +474,12 @@ async fn node_is_not_ready_while_its_certificate_is_expired() {
         replace(&dir.join("n1.pem"), &certificate);
     };
     let sources = cluster.sources("n1").set("health.listen", "127.0.0.1:0");
-    let app = witness::app("n1", &book);
-    install(Kind::Brief);
-    let running = app.start(&sources).await.unwrap();
+    // On a busy machine, the certificate can expire before the node has loaded it.
+    let running = until("the node to start", async || {
+        install(Kind::Brief);
+        witness::app("n1", &book).start(&sources).await.map_err(|error| error.to_string())
+    })
+    .await;
     let responds = async |code, part| match probe(running.health_address().unwrap(), "/readyz").await {
         Ok((status, body)) if status == code && body.contains(part) => Ok(()),
         other => Err(format!("{other:?}")),

@@ -121,8 +121,8 @@ impl Module {
     ///
     /// In a durable module, the default is 15 minutes, and evicted entities are reloaded from the store on demand.
     ///
-    /// In any other module, eviction **discards the entity's state**, so there is no timeout by default. Set one for
-    /// short-lived data such as shopping carts. Outpost never evicts an in-memory entity that has a pending reminder.
+    /// In any other module, eviction **discards the entity's state**, so it is disabled by default. Set a timeout
+    /// for short-lived data such as shopping carts. Outpost never evicts an in-memory entity with a pending reminder.
     #[must_use]
     pub fn idle_timeout(self, after: Duration) -> Self {
         self.limit_entities("idle_timeout", after, |limits| limits.idle_timeout = Some(after))

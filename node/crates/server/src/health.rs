@@ -77,7 +77,7 @@ pub async fn serve(listener: TcpListener, phase: watch::Receiver<NodePhase>, nod
 /// Error details are omitted because the endpoint is unauthenticated.
 fn readiness_problem(node_info: &NodeInfo, tls: &NodeTls) -> Option<String> {
     if tls.is_invalid() {
-        return Some("this node's certificate is no longer valid; renew `trust.certificate`\n".to_owned());
+        return Some("this node's certificate has expired; renew `trust.certificate`\n".to_owned());
     }
     if node_info.is_isolated.load(Relaxed) {
         return Some("this node cannot reach the rest of its cluster\n".to_owned());
