@@ -19,7 +19,6 @@ BINARIES = {
     "outpost-sqlite": ["entities"],
     "outpost-postgres": ["entities"],
     "outpost-cluster": ["cluster"],
-    "outpost-raft": ["cluster"],
     "outpost-identity": ["cluster"],
     "outpost-json": ["calls"],
     "auctions": ["cluster"],

@@ -26,7 +26,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
     export RUSTFLAGS="-C target-feature=+crt-static -C strip=debuginfo"; \
     cargo build --release --locked --target "$target" -p "$APP" ${FEATURES:+--features "$FEATURES"}; \
     cargo build --release --locked --target "$target" -p outpost-cli; \
-    mkdir -p /out/data; \
+    mkdir -p /out; \
     # Keep function symbols for backtraces, but drop the equally numerous exception table and anonymous symbols.
     strip --strip-debug --wildcard -N 'GCC_except_table*' -N 'anon.*' -o /out/app "target/$target/release/$APP"; \
     strip --strip-debug --wildcard -N 'GCC_except_table*' -N 'anon.*' -o /out/outpost "target/$target/release/outpost"
@@ -41,7 +41,6 @@ ENTRYPOINT ["/outpost"]
 # make outbound TLS connections.
 FROM scratch AS app
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
-COPY --from=build --chown=65532:65532 /out/data /var/lib/outpost
 COPY --from=build /out/app /app
 USER 65532:65532
 # Prevent glibc from returning memory to the OS after every large message. See "Tuning" in docs/benchmarks.md.

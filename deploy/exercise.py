@@ -144,7 +144,7 @@ def exercise(image, database_url, work):
         wait_for_pods(3)
     with shop.under_load("three updates in a row"):
         for revision in (3, 4, 5):
-            # Don't wait for the old pods to exit, so that several voters are shutting down at once.
+            # Don't wait for the old pods to exit, so that several nodes are shutting down at once.
             upgrade(f'podAnnotations={{"revision": "{revision}"}}')
             kubectl("rollout", "status", "deployment/shop", "--timeout=3m")
         wait_for_pods(3)

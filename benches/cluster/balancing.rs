@@ -131,7 +131,7 @@ struct Cluster {
 impl Cluster {
     /// Starts the cluster. If `delay` is set, the last host delays its responses by that amount.
     async fn start(hosts: usize, delay: Option<Duration>) -> Self {
-        let mut nodes = Nodes::start(1, 0, &["cluster.max_rebalance_moves=0", "cluster.prefer_local=false"]).await;
+        let mut nodes = Nodes::start(1, &["cluster.max_rebalance_moves=0", "cluster.prefer_local=false"]).await;
         let mut numbers = Vec::new();
         for number in 1..=hosts {
             let mut settings = vec!["node.labels.role=host".to_owned()];

@@ -92,7 +92,7 @@ async fn remote(plan: &Plan) -> f64 {
     let app = || {
         App::new("live", "1").add(Module::worker("idle", async |_: Broadcast<Bytes>| Ok::<_, outpost::BoxError>(())))
     };
-    let cluster = nodes(2).voters(1).without_relays().start(app).await;
+    let cluster = nodes(2).without_relays().start(app).await;
     between(plan, &cluster.node("n1").broadcast(), &cluster.node("n2").broadcast()).await
 }
 

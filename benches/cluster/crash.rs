@@ -34,7 +34,7 @@ struct CrashStats {
 }
 
 async fn measure(plan: &Plan, report: &mut Report) {
-    let mut nodes = Nodes::start(3, 0, &["cluster.prefer_local=false"]).await;
+    let mut nodes = Nodes::start(3, &["cluster.prefer_local=false"]).await;
     nodes.host_everywhere().await;
     let clients = Clients::start(&[connect(nodes.node("node-1").ingress).await], CLIENT_CONFIG);
     let mut killed = Vec::new();

@@ -178,9 +178,7 @@ async fn transfers(engine: &Engine<'_>, plan: &Plan) -> Vec<Cell> {
 
 /// Runs a node that hosts both the publisher and the subscriber, using the store at `url`.
 pub(crate) fn serve(url: &str) {
-    let dir = tempfile::tempdir().expect("failed to create temporary directory");
-    let sources =
-        ConfigSources::on_free_ports().set("store.url", url).set("node.data_dir", &dir.path().to_string_lossy());
+    let sources = ConfigSources::on_free_ports().set("store.url", url);
     let node =
         async { served::announce(program(&Arc::default()).start(&sources).await.expect("failed to start node")).await };
     runtime(2).block_on(node);

@@ -64,7 +64,7 @@ impl HopSetup {
     /// Starts the nodes and proxies. If a CA is given, all connections use TLS.
     async fn new(authority: Option<Arc<Authority>>, plan: &Plan) -> Self {
         let settings = ["log.filter=info", "cluster.max_rebalance_moves=0"];
-        let mut nodes = Nodes::start_with_ca(authority.clone(), 1, 0, &settings).await;
+        let mut nodes = Nodes::start_with_ca(authority.clone(), 1, &settings).await;
         for count in [2, 1] {
             nodes.add(&format!("hop-{count}"), &[format!("node.worker_threads={count}")]).await;
         }

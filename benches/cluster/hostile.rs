@@ -63,7 +63,7 @@ fn peak_mib(pid: u32) -> f64 {
 }
 
 async fn measure(attack: Attack, name: &str, time: Duration) -> Vec<Cell> {
-    let nodes = Nodes::start(1, 1, &[&format!("ingress.max_connections={CONNECTIONS}")]).await;
+    let nodes = Nodes::start(1, &[&format!("ingress.max_connections={CONNECTIONS}")]).await;
     let node = nodes.node("node-1");
     let idle = peak_mib(node.pid());
     let honest = async {

@@ -11,7 +11,6 @@ use crate::{
 };
 
 const NODES: usize = 10;
-const VOTERS: usize = 3;
 const TIME: Duration = Duration::from_secs(20);
 
 pub(crate) fn run(report: &mut Report) {
@@ -20,9 +19,9 @@ pub(crate) fn run(report: &mut Report) {
 }
 
 async fn measure(report: &mut Report) {
-    let nodes = Nodes::start(NODES, VOTERS, &[]).await;
+    let nodes = Nodes::start(NODES, &[]).await;
     let first = nodes.node("node-1");
-    let view = first.until("all nodes and voters", |view| ready(view) == NODES && view.voters.len() == VOTERS).await;
+    let view = first.until("all nodes and a leader", |view| ready(view) == NODES && !view.leader.is_empty()).await;
     // Let startup activity settle before measuring.
     sleep(Duration::from_secs(2)).await;
     let cpu = || nodes.all().map(|(_, node)| node.process.cpu()).collect::<Vec<_>>();
@@ -32,16 +31,16 @@ async fn measure(report: &mut Report) {
     let after = cpu();
     let elapsed = started_at.elapsed();
     let used = after.iter().zip(&before).map(|(after, before)| 100.0 * (*after - *before).div_duration_f64(elapsed));
-    let costs: Vec<(String, f64, f64)> = nodes
+    let costs: Vec<(&str, f64, f64)> = nodes
         .all()
         .zip(used)
         .map(|((name, node), cpu)| {
-            let role = view.nodes.iter().find(|seen| seen.name == name).map(|node| node.role.clone());
-            (role.unwrap_or_default(), cpu, node.process.resident_kib() as f64 / 1024.0)
+            let role = if name == view.leader { "leader" } else { "other" };
+            (role, cpu, node.process.resident_kib() as f64 / 1024.0)
         })
         .collect();
-    let rows = ["leader", "voter", "watcher"].into_iter().filter_map(|role| {
-        let of: Vec<&(String, f64, f64)> = costs.iter().filter(|(of, ..)| of == role).collect();
+    let rows = ["leader", "other"].into_iter().filter_map(|role| {
+        let of: Vec<&(&str, f64, f64)> = costs.iter().filter(|(of, ..)| *of == role).collect();
         let cpu = |part| quantile(of.iter().map(|(_, cpu, _)| *cpu), part);
         let memory = |part| quantile(of.iter().map(|(.., memory)| *memory), part);
         (!of.is_empty()).then(|| {

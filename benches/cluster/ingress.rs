@@ -68,7 +68,7 @@ fn measure(authority: Option<Arc<Authority>>, plan: &Plan, report: &mut Report) 
     let files = authority.as_ref().map(|authority| authority.server_files());
     let (tonic, addresses) = Process::serving("remote tonic", files.as_ref());
     let runtime = runtime(1);
-    let nodes = runtime.block_on(Nodes::start_with_ca(authority, 1, 0, &[]));
+    let nodes = runtime.block_on(Nodes::start_with_ca(authority, 1, &[]));
     let node = nodes.node("node-1");
 
     let request = nodes.dir().join("request");

@@ -22,7 +22,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
 }
 
 async fn measure(plan: &Plan, report: &mut Report) {
-    let nodes = Nodes::start(3, 0, &["cluster.prefer_local=false"]).await;
+    let nodes = Nodes::start(3, &["cluster.prefer_local=false"]).await;
     nodes.host_everywhere().await;
     let clients = Clients::start(&[connect(nodes.node("node-1").ingress).await], CLIENT_CONFIG);
     let mut served = Vec::new();

@@ -28,7 +28,7 @@ pub(crate) fn run(report: &mut Report) {
 }
 
 async fn measure(title: &str, pause: Duration, report: &mut Report) {
-    let nodes = Nodes::start(3, 3, &[]).await;
+    let nodes = Nodes::start(3, &[]).await;
     let mut channels = Vec::new();
     for (_, node) in nodes.all() {
         channels.push(connect(node.ingress).await);

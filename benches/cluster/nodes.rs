@@ -11,8 +11,7 @@ use std::{
 };
 
 use outpost_proto::admin::v1::{
-    ApplyRequest, Cluster, ClusterModule, DescribeRequest, Document, MoveRequest, TreeRequest, WatchRequest,
-    admin_client::AdminClient,
+    ApplyRequest, Cluster, ClusterModule, Document, MoveRequest, TreeRequest, WatchRequest, admin_client::AdminClient,
 };
 use outpost_tests::{
     authority::{self, Authority, Kind},
@@ -37,7 +36,6 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 pub(crate) struct Node {
     pub(crate) process: Process,
     pub(crate) ingress: SocketAddr,
-    pub(crate) cluster: SocketAddr,
     pub(crate) admin: AdminClient<Channel>,
     /// Time from process start until the node reported that it was serving.
     pub(crate) took: Duration,
@@ -86,7 +84,7 @@ impl Node {
             started_at = Instant::now();
             match self.admin.clone().r#move(request.clone()).await {
                 Ok(_) => break,
-                // The leader rejects a move until it has seen the previous one complete, so retry.
+                // A move is rejected until the previous one has completed, so retry.
                 Err(status) if attempts > 100 => panic!("failed to move the module to {node}: {status}"),
                 Err(_) => sleep(Duration::from_millis(20)).await,
             }
@@ -137,6 +135,11 @@ pub(crate) fn is_served_by(module: &ClusterModule, node: &str) -> bool {
         && matches!(&*module.hosts, [host] if host.node == node && host.state == "serving")
 }
 
+/// Returns the URL of a SQLite store in `dir`. Nodes that share it form a cluster.
+pub(crate) fn store_in(dir: &Path) -> String {
+    format!("sqlite:{}/store.db", dir.display())
+}
+
 /// Returns the number of ready nodes.
 pub(crate) fn ready(view: &Cluster) -> usize {
     view.nodes.iter().filter(|node| node.state == "ready").count()
@@ -153,26 +156,18 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// Starts `count` nodes and waits until they all see each other and the module is serving. The first `voters` nodes
-    /// persist the placement log.
-    pub(crate) async fn start(count: usize, voters: usize, settings: &[&str]) -> Self {
-        Self::start_with_ca(None, count, voters, settings).await
+    /// Starts `count` nodes and waits until they all see each other and the module is serving.
+    pub(crate) async fn start(count: usize, settings: &[&str]) -> Self {
+        Self::start_with_ca(None, count, settings).await
     }
 
     /// Like [`Self::start`], but if a CA is given, it issues the node certificates and clients connect over TLS.
-    pub(crate) async fn start_with_ca(
-        authority: Option<Arc<Authority>>,
-        count: usize,
-        voters: usize,
-        settings: &[&str],
-    ) -> Self {
+    pub(crate) async fn start_with_ca(authority: Option<Arc<Authority>>, count: usize, settings: &[&str]) -> Self {
         let dir = tempfile::Builder::new().prefix("cluster-").tempdir().expect("failed to create temporary directory");
         let settings = settings.iter().map(ToString::to_string).collect();
         let mut this = Self { nodes: BTreeMap::new(), settings, authority, dir };
         for number in 1..=count {
-            let name = format!("node-{number}");
-            let data = (number <= voters).then(|| format!("node.data_dir={}", this.dir().join(&name).display()));
-            this.add(&name, data.as_slice()).await;
+            this.add(&format!("node-{number}"), &[]).await;
         }
         for node in this.nodes.values() {
             let whole =
@@ -245,10 +240,7 @@ impl Nodes {
         let mut command = Command::new(ECHO);
         command.args(["--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"]);
         let mut own = vec![format!("node.name={name}"), "cluster.listen=127.0.0.1:0".into(), "log.format=json".into()];
-        // The first node has no seeds, so it bootstraps the cluster.
-        if let Some(other) = self.nodes.values().next() {
-            own.push(format!("cluster.seeds=[\"{}\"]", other.cluster));
-        }
+        own.push(format!("store.url={}", self.store_url()));
         own.extend(self.trust(name).into_iter().map(|(key, value)| format!("{key}={value}")));
         for setting in own.iter().chain(&self.settings).chain(settings) {
             command.args(["--set", setting]);
@@ -266,10 +258,7 @@ impl Nodes {
             Some(authority) => authority::connection(admin, &authority.credentials(&authority::operator("alice"))),
             None => connect(admin).await,
         });
-        let description = admin.clone().describe(DescribeRequest {}).await.expect("call failed").into_inner();
-        let cluster =
-            description.node.and_then(|node| node.cluster.parse().ok()).expect("missing or invalid cluster address");
-        Node { process, ingress, cluster, admin, took }
+        Node { process, ingress, admin, took }
     }
 
     /// Returns the TLS settings for the named node, covering both peer and client connections.
@@ -309,6 +298,11 @@ impl Nodes {
 
     pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &Node)> {
         self.nodes.iter().map(|(name, node)| (name.as_str(), node))
+    }
+
+    /// Returns the URL of the store, which another node needs in order to join the cluster.
+    pub(crate) fn store_url(&self) -> String {
+        store_in(self.dir())
     }
 
     /// Returns a temporary directory that is deleted when the cluster is dropped.

@@ -241,12 +241,12 @@ impl Testbed {
     /// certificates.
     pub(crate) async fn start(authority: Option<Arc<Authority>>) -> Self {
         let settings = ["log.filter=info", "cluster.max_rebalance_moves=0"];
-        let nodes = Nodes::start_with_ca(authority.clone(), 1, 0, &settings).await;
+        let nodes = Nodes::start_with_ca(authority.clone(), 1, &settings).await;
         let host = nodes.node("node-1");
         let sources = ConfigSources::on_free_ports()
             .set("node.name", "caller")
             .set("cluster.max_rebalance_moves", "0")
-            .set("cluster.seeds", &format!("[\"{}\"]", host.cluster));
+            .set("store.url", &nodes.store_url());
         let trust = nodes.trust("caller");
         let sources = trust.iter().fold(sources, |sources, (key, value)| sources.set(key, value));
         let caller = echo_app(Echo::default()).start(&sources).await.expect("failed to start node");

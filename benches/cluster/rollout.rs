@@ -154,12 +154,8 @@ fn at(calls: &[Call], quantile_of: f64) -> f64 {
     quantile(calls.iter().map(|call| (call.ended - call.sent).as_secs_f64() * 1e3), quantile_of)
 }
 
-fn data(nodes: &Nodes, name: &str) -> Vec<String> {
-    vec![format!("node.data_dir={}", nodes.dir().join(name).display())]
-}
-
 async fn restart(everywhere: bool, report: &mut Report) {
-    let mut nodes = Nodes::start(NODES, NODES, &[]).await;
+    let mut nodes = Nodes::start(NODES, &[]).await;
     if everywhere {
         nodes.host_everywhere().await;
     }
@@ -171,7 +167,7 @@ async fn restart(everywhere: bool, report: &mut Report) {
     let before = load.steady().await;
     let started_at = Instant::now();
     let mut served = Vec::new();
-    // Like a StatefulSet, restart in reverse order and wait for all nodes to be ready before continuing.
+    // Restart one node at a time, and wait for all nodes to be ready before continuing.
     for number in (1..=NODES).rev() {
         let name = format!("node-{number}");
         let node = nodes.take_node(&name);
@@ -179,8 +175,7 @@ async fn restart(everywhere: bool, report: &mut Report) {
         node.signal(Signal::TERM);
         let status = node.ended().await;
         assert!(status.success(), "{name} did not exit cleanly: {status}");
-        let own = data(&nodes, &name);
-        nodes.add(&name, &own).await;
+        nodes.add(&name, &[]).await;
         let node = nodes.node(&name);
         served.push(node.took);
         service.add(node);
@@ -225,7 +220,7 @@ async fn scale(plan: &Plan, report: &mut Report) {
     let mut called = Vec::new();
     let mut failed = Vec::new();
     for _ in 0..plan.rounds {
-        let nodes = Nodes::start(3, 0, &[]).await;
+        let nodes = Nodes::start(3, &[]).await;
         nodes.host_everywhere().await;
         let service = Service::default();
         for (_, node) in nodes.all() {

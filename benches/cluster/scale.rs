@@ -21,13 +21,11 @@ use tower::{ServiceExt as _, util::MapRequestLayer};
 use tracing_subscriber::EnvFilter;
 
 use crate::{
-    nodes::{is_served_by, module, ready},
+    nodes::{is_served_by, module, ready, store_in},
     plan::{MODULE, Plan},
     report::{Cell, Report, hundredths, tenths, whole},
 };
 
-/// Number of nodes that persist the placement log.
-const VOTERS: usize = 3;
 const MOVES: usize = 5;
 /// Timeout when waiting for a condition.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -61,14 +59,14 @@ pub(crate) fn run(sizes: &[usize], plan: &Plan, report: &mut Report) {
         "all serving (s)",
         "modules balanced (s)",
         "membership converged (s)",
-        "move visible on leader, median (ms)",
+        "move visible on one node, median (ms)",
         "move visible on all nodes, median (ms)",
         "move visible on all nodes, max (ms)",
         "idle CPU per node (% of a core)",
         "CPU per node with dashboard open",
         "RSS per node (KiB)",
     ];
-    report.table("Placement log on disk on three nodes and in memory on the rest", &columns, rows);
+    report.table("All nodes share one SQLite file", &columns, rows);
 }
 
 async fn measure(count: usize, plan: &Plan, report: &mut Report) -> Vec<Cell> {
@@ -112,7 +110,7 @@ async fn measure(count: usize, plan: &Plan, report: &mut Report) -> Vec<Cell> {
     let mut one = Vec::new();
     let mut all = Vec::new();
     for number in 0..MOVES {
-        // Spread the destinations across the cluster, so that they aren't limited to voters.
+        // Spread the destinations across the cluster.
         let target = format!("node-{}", 1 + (number + 1) * (count / (MOVES + 1)).max(1));
         let asked = Instant::now();
         let request = MoveRequest { module: MODULE.to_owned(), node: target.clone(), ..MoveRequest::default() };
@@ -178,30 +176,21 @@ fn admin(address: std::net::SocketAddr, plan: &Plan) -> Admin {
     AdminClient::new(Endpoint::try_from(format!("http://{address}")).expect("invalid URI").connect_lazy())
 }
 
-/// Starts a seed node followed by the remaining nodes. Returns the running nodes and any startup errors.
+/// Starts one node, followed by the remaining ones. Returns the running nodes and any startup errors.
 async fn start(count: usize, plan: &Plan, dir: &Path) -> (Vec<Node>, Vec<String>) {
     let additional = (1..plan.modules).map(|index| &*format!("many.v1.Service{index}").leak());
     let services: Vec<&'static str> = [RELAY].into_iter().chain(additional).collect();
-    let start = |number: usize, sources: ConfigSources| {
+    let start = |number: usize| {
+        let sources = ConfigSources::on_free_ports().set("store.url", &store_in(dir));
         let app = echo_app(Echo { number: number as i64, ..Echo::default() });
         let app = (1..plan.modules).fold(app, |app, index| app.add(branch(&services, index)));
         let sources = plan.settings.iter().fold(sources, |sources, (key, value)| sources.set(key, value));
-        let sources = match number <= VOTERS {
-            true => sources.set("node.data_dir", &dir.join(number.to_string()).display().to_string()),
-            false => sources,
-        };
         let sources = if plan.secret { sources.set("cluster.secret", authority::SECRET) } else { sources };
         async move { app.start(&sources.set("node.name", &format!("node-{number}"))).await }
     };
-    let mut nodes = Vec::new();
+    let mut nodes = vec![start(1).await.expect("failed to start the first node")];
     let mut errors = Vec::new();
-    let first = start(1, ConfigSources::on_free_ports()).await.expect("failed to start the seed node");
-    let seed = format!("[\"{}\"]", first.cluster_address());
-    nodes.push(first);
-    let others = (2..=count).map(|number| {
-        let starting = start(number, ConfigSources::on_free_ports().set("cluster.seeds", &seed));
-        timeout(LIMIT, starting)
-    });
+    let others = (2..=count).map(|number| timeout(LIMIT, start(number)));
     let mut starting = stream::iter(others).buffer_unordered(plan.start_concurrency);
     while let Some(started) = starting.next().await {
         match started {

@@ -35,7 +35,7 @@ use tonic::{
 };
 
 use crate::{
-    nodes::{ready, until},
+    nodes::{ready, store_in, until},
     plan::Plan,
     report::{Cell, Report, hundredths, tenths, whole},
     rounds::{median_of, progress, ratio, rotation},
@@ -52,25 +52,21 @@ const REBALANCE_TIME: Duration = Duration::from_secs(10);
 
 /// Runs the shop or one of its services and prints the listen addresses.
 ///
-/// `what` is either `node NAME SEED STORE`, with `-` as the seed of the first node, or `service NAME` followed by a
-/// `NAME=ADDRESS` pair for each dependency.
+/// `what` is either `node NAME STORE_URL`, or `service NAME` followed by a `NAME=ADDRESS` pair for each dependency.
 pub(crate) fn serve(what: &str) {
     let words: Vec<String> = what.split(' ').map(ToOwned::to_owned).collect();
     runtime(2).block_on(async move {
         match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
-            ["node", name, seed, store] => node(name, seed, store).await,
+            ["node", name, store] => node(name, store).await,
             ["service", name, others @ ..] => service(name, others).await,
             _ => panic!("invalid value `{what}` for `--serve`"),
         }
     });
 }
 
-async fn node(name: &str, seed: &str, store: &str) {
-    let mut sources = ConfigSources::on_free_ports().set("node.name", name).set("log.filter", "warn");
-    sources = sources.set("store.url", store);
-    if seed != "-" {
-        sources = sources.set("cluster.seeds", &format!("[\"{seed}\"]"));
-    }
+async fn node(name: &str, store: &str) {
+    let sources =
+        ConfigSources::on_free_ports().set("node.name", name).set("log.filter", "warn").set("store.url", store);
     served::announce(shop::app().start(&sources).await.expect("failed to start node")).await;
 }
 
@@ -189,18 +185,18 @@ impl Shop {
     }
 
     async fn one_process() -> Self {
-        let (process, addresses) = Process::serving(&format!("node one - {IN_MEMORY}"), None);
+        let (process, addresses) = Process::serving(&format!("node one {IN_MEMORY}"), None);
         all_served(addresses[2], 1).await;
         Self::new("one process", vec![process], &[(addresses[0], addresses[0])]).await
     }
 
     async fn three_nodes(dir: &Path) -> Self {
-        let store = format!("sqlite:{}/store.db", dir.display());
-        let (first, addresses) = Process::serving(&format!("node node-1 - {store}"), None);
+        let store = store_in(dir);
+        let (first, addresses) = Process::serving(&format!("node node-1 {store}"), None);
         let mut processes = vec![first];
         let mut ingresses = vec![addresses[0]];
         for name in ["node-2", "node-3"] {
-            let (process, its) = Process::serving(&format!("node {name} {} {store}", addresses[1]), None);
+            let (process, its) = Process::serving(&format!("node {name} {store}"), None);
             processes.push(process);
             ingresses.push(its[0]);
         }

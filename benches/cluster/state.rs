@@ -23,7 +23,7 @@ use tokio::{
 use tonic::transport::Channel;
 
 use crate::{
-    nodes::{Nodes, until},
+    nodes::{Nodes, store_in, until},
     plan::Plan,
     report::{Cell, Report, hundredths, tenths, whole},
 };
@@ -97,7 +97,7 @@ struct TransferTimes {
 
 /// Measures state transfer time, interleaved with raw TCP transfers of the same size.
 async fn copies(rounds: usize) -> TransferTimes {
-    let nodes = Nodes::start(3, 3, &["cluster.max_rebalance_moves=0"]).await;
+    let nodes = Nodes::start(3, &["cluster.max_rebalance_moves=0"]).await;
     let first = nodes.node("node-1");
     let mut store = StoreClient::new(connect(first.ingress).await);
     store.fill(FillRequest { bytes: 256 * MIB }).await.expect("failed to fill the store");
@@ -154,7 +154,7 @@ async fn client(name: usize, channel: Channel, until: Instant) -> Vec<CallRecord
 }
 
 async fn measure(size: u64, moves: usize) -> MoveResults {
-    let nodes = Nodes::start(3, 3, &["cluster.max_rebalance_moves=0"]).await;
+    let nodes = Nodes::start(3, &["cluster.max_rebalance_moves=0"]).await;
     let first = nodes.node("node-1");
     let mut store = StoreClient::new(connect(first.ingress).await);
     store.fill(FillRequest { bytes: size }).await.expect("failed to fill the store");
@@ -225,7 +225,7 @@ async fn measure(size: u64, moves: usize) -> MoveResults {
 
 async fn move_store(admin: &AdminClient<Channel>, to: &str) {
     let request = MoveRequest { module: "store".into(), node: to.into(), ..MoveRequest::default() };
-    // The leader rejects a move until it has seen the previous one complete, so retry.
+    // A move is rejected until the previous one has completed, so retry.
     while admin.clone().r#move(request.clone()).await.is_err() {
         sleep(Duration::from_millis(5)).await;
     }
@@ -349,7 +349,9 @@ pub(crate) fn drain(plan: &Plan, report: &mut Report) {
     report.section("drain", "draining a node with 100 stateful modules");
     runtime(2).block_on(async {
         let mut took = Vec::new();
-        let first = start("node-1", None).await;
+        let dir = tempfile::tempdir().expect("failed to create temporary directory");
+        let store = store_in(dir.path());
+        let first = start("node-1", &store).await;
         let admin = AdminClient::new(connect(first.admin_address().expect("the admin API should be enabled")).await);
         let all_on = |node: &'static str| {
             move |view: &Cluster| {
@@ -360,7 +362,7 @@ pub(crate) fn drain(plan: &Plan, report: &mut Report) {
             }
         };
         until(&admin, "all modules to start on node-1", all_on("node-1")).await;
-        let second = start("node-2", Some(first.cluster_address())).await;
+        let second = start("node-2", &store).await;
         for round in 0..plan.rounds {
             let (from, to) = if round % 2 == 0 { ("node-1", "node-2") } else { ("node-2", "node-1") };
             let ready = |view: &Cluster| view.nodes.iter().filter(|node| node.state == "ready").count() == 2;
@@ -385,12 +387,11 @@ pub(crate) fn drain(plan: &Plan, report: &mut Report) {
 }
 
 /// Starts a node in this process.
-async fn start(name: &str, seed: Option<SocketAddr>) -> outpost::Node {
-    let seeds = seed.map(|seed| format!("\"{seed}\"")).unwrap_or_default();
+async fn start(name: &str, store: &str) -> outpost::Node {
     let sources = ConfigSources::on_free_ports()
         .set("node.name", name)
         .set("cluster.max_rebalance_moves", "0")
         .set("cluster.gossip_interval", "100ms")
-        .set("cluster.seeds", &format!("[{seeds}]"));
+        .set("store.url", store);
     parts::app().start(&sources).await.expect("failed to start node")
 }

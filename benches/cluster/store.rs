@@ -67,7 +67,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
         let mut rows = Vec::new();
         for engine in &engines {
             let (start, failover) = activations(engine).await;
-            let (imported, restarted) = inactive_entities(engine, dir.path()).await;
+            let (imported, restarted) = inactive_entities(engine).await;
             rows.push(vec![engine.name().into(), whole(start), whole(failover), whole(imported), whole(restarted)]);
         }
         let columns = [
@@ -170,10 +170,10 @@ async fn activations(engine: &Engine<'_>) -> (f64, f64) {
     (start.as_secs_f64() * 1000.0, failover.as_secs_f64() * 1000.0)
 }
 
-/// Runs a node of the `wallets` example. `setup` has the form `STORE_URL DATA_DIR`.
-pub(crate) fn serve(setup: &str) {
-    let (url, data_dir) = setup.split_once(' ').expect("expected two space-separated arguments");
-    let sources = ConfigSources::on_free_ports().set("store.url", url).set("node.data_dir", data_dir);
+/// Runs a node of the `wallets` example, using the store at `url`.
+pub(crate) fn serve(url: &str) {
+    // With a fixed name, the restarted node replaces the one that was killed.
+    let sources = ConfigSources::on_free_ports().set("store.url", url).set("node.name", "node-1");
     runtime(2).block_on(async {
         served::announce(wallets::app().start(&sources).await.expect("failed to start node")).await
     });
@@ -181,8 +181,8 @@ pub(crate) fn serve(setup: &str) {
 
 /// Imports entities with a reminder that is due tomorrow. Returns the import rate, and the node's RSS in MiB after a
 /// restart.
-async fn inactive_entities(engine: &Engine<'_>, dir: &Path) -> (f64, f64) {
-    let setup = format!("store {} {}", engine.new_store().await, dir.join(engine.name()).display());
+async fn inactive_entities(engine: &Engine<'_>) -> (f64, f64) {
+    let setup = format!("store {}", engine.new_store().await);
     let (node, addresses) = Process::serving(&setup, None);
     let hold = HoldRequest { owner: "ada".to_owned(), hold: "mug".to_owned(), cents: 0, seconds: 86_400 };
     WalletClient::new(connect(addresses[0]).await).hold(hold).await.expect("failed to place hold");

@@ -25,6 +25,7 @@ use tonic::{
 };
 
 use crate::{
+    nodes::store_in,
     plan::Plan,
     report::{Cell, Report, hundredths, tenths, whole},
     rounds::{Sample, median_of, progress, ratio, rotation},
@@ -142,17 +143,19 @@ fn app() -> App {
     App::new("streams", "1").add(Module::new("kinds", kinds).public().stateless())
 }
 
-fn sources(name: &str) -> ConfigSources {
+fn sources(name: &str, store: &str) -> ConfigSources {
     let quiet = ConfigSources::on_free_ports().set("log.filter", "warn").set("cluster.max_rebalance_moves", "0");
-    quiet.set("node.name", name)
+    quiet.set("node.name", name).set("store.url", store)
 }
 
-/// Runs a server for the comparison. `what` is `node` or `tonic`.
+/// Runs a server for the comparison. `what` is `node STORE_URL` or `tonic`.
 pub(crate) fn serve(what: &str) {
     runtime(2).block_on(async {
-        match what {
-            "node" => served::announce(app().start(&sources("host")).await.expect("failed to start node")).await,
-            _ => served::listen(Server::builder().add_service(KindsServer::new(StreamEcho))).await,
+        match what.strip_prefix("node ") {
+            Some(store) => {
+                served::announce(app().start(&sources("host", store)).await.expect("failed to start node")).await
+            }
+            None => served::listen(Server::builder().add_service(KindsServer::new(StreamEcho))).await,
         }
     });
 }
@@ -238,9 +241,10 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
 }
 
 async fn measure(plan: &Plan, report: &mut Report) {
-    let (host, addresses) = Process::serving("streams node", None);
-    let seeds = format!("[\"{}\"]", addresses[1]);
-    let caller = app().start(&sources("caller").set("cluster.seeds", &seeds)).await.expect("failed to start node");
+    let dir = tempfile::tempdir().expect("failed to create temporary directory");
+    let store = store_in(dir.path());
+    let (host, _) = Process::serving(&format!("streams node {store}"), None);
+    let caller = app().start(&sources("caller", &store)).await.expect("failed to start node");
     let (stock, stock_at) = Process::serving("streams tonic", None);
     let mut all = [
         ("tonic", StreamTransport::Tonic(KindsClient::new(connect(stock_at[0]).await)), stock.0.id()),

@@ -37,10 +37,10 @@ fn router() -> Router {
     Router::new().route("/orders/{id}", get(page))
 }
 
-/// Runs a server. `setup` is either `axum` or `node SEED`, with `-` as the seed of the first node.
+/// Runs a server. `setup` is either `axum` or `node STORE_URL`.
 pub(crate) fn serve(setup: &str) {
     runtime(1).block_on(async {
-        let Some(seed) = setup.strip_prefix("node ") else {
+        let Some(store) = setup.strip_prefix("node ") else {
             let listener = TcpListener::bind("127.0.0.1:0").await.expect("failed to bind listener");
             println!("{}", listener.local_addr().expect("failed to get local address"));
             let listener = listener.tap_io(|stream| drop(stream.set_nodelay(true)));
@@ -48,11 +48,10 @@ pub(crate) fn serve(setup: &str) {
                 .await
                 .expect("server exited with an error");
         };
-        let mut sources = ConfigSources::on_free_ports().set("ingress.max_sockets", "20000");
-        if seed != "-" {
-            sources = sources.set("node.name", &format!("n{}", std::process::id()));
-            sources = sources.set("cluster.seeds", &format!("[\"{seed}\"]"));
-        }
+        let sources = ConfigSources::on_free_ports()
+            .set("ingress.max_sockets", "20000")
+            .set("node.name", &format!("n{}", std::process::id()))
+            .set("store.url", store);
         let pages = Module::web("pages", async || Ok::<_, BoxError>(router())).at("/orders");
         let node = App::new("web", "1").add(pages).add(live::site()).start(&sources).await;
         served::announce(node.expect("failed to start node")).await;
@@ -61,7 +60,7 @@ pub(crate) fn serve(setup: &str) {
 
 pub(crate) fn pages(plan: &Plan, report: &mut Report) {
     report.section("pages", "a small HTML page served by a web module vs. plain axum");
-    let servers = ["web axum", "web node -"].map(|server| Process::serving(server, None));
+    let servers = ["web axum", "web node sqlite::memory:"].map(|server| Process::serving(server, None));
     let mut rounds = [const { Vec::new() }; 2];
     for round in 0..plan.rounds {
         progress("pages", round, plan.rounds);

@@ -162,7 +162,6 @@ class OutpostOnSqlite(Contender):
 
     def start(self):
         options = ["--listen=127.0.0.1:8080", "--admin-listen=127.0.0.1:8081", "--cluster-listen=127.0.0.1:8082"]
-        options += ["--set", f"node.data_dir={self.directory}/node"]
         if self.uses_postgres:
             options += ["--set", f"store.url={DATABASE_URL}"]
         self.spawn(self.binaries / "wallets", *options)

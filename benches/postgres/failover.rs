@@ -39,7 +39,6 @@ pub(crate) async fn run(options: &Options) {
 }
 
 async fn measure(build: &Build) -> Failover {
-    // The first node is the only voter, so killing the second one does not trigger an election.
     let mut deployment = Deployment::start(build, 2).await;
     deployment.fleet.start_move(0, "wallets", 1).await.expect("failed to move module");
     deployment.fleet.until(0, "all shards on node-2", TIMEOUT, |view| serves_all(view, "node-2")).await;

@@ -1,9 +1,6 @@
 //! Client for the admin API. Any node can serve requests for the whole cluster.
 
-use std::{
-    io::{self, Write as _},
-    time::Duration,
-};
+use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
 use outpost_proto::admin::v1::{
@@ -23,7 +20,7 @@ const CLUSTER_REQUEST: &str = "the cluster status request";
 
 /// Advice shown when a request that changes the cluster times out.
 const CHANGE_REMEDY: &str =
-    "run `outpost status` to check that the cluster has a leader; the change may still have been applied";
+    "run `outpost status` to check that the store is reachable; the change may still have been applied";
 /// Advice shown when a read-only request times out.
 const READ_REMEDY: &str = "check that the node is responsive and that --node is its `admin.listen` address";
 
@@ -65,11 +62,7 @@ impl Admin {
         request: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, CliError> {
         let response = with_timeout(REQUEST_TIMEOUT, what, CHANGE_REMEDY, request).await?;
-        let response = response.map_err(|status| self.error(&status))?;
-        if let Some(warning) = response.metadata().get("warning").and_then(|warning| warning.to_str().ok()) {
-            let _ = writeln!(io::stderr(), "warning: {warning}");
-        }
-        Ok(response.into_inner())
+        response.map(Response::into_inner).map_err(|status| self.error(&status))
     }
 
     /// Awaits a read-only `request` like [`Admin::ask`], except that the timeout error does not mention a change.

@@ -51,8 +51,8 @@ pub(crate) enum Command {
     /// Build a project and run it as a local cluster.
     ///
     /// Port 7000 forwards client requests to any ready node, and port 7001 does the same for the admin API. Each node
-    /// also has its own ports, name (node-1, node-2, ...) and data directory. Ctrl-C stops all nodes. If this process
-    /// is killed with SIGKILL, the nodes keep running.
+    /// also has its own ports and name (node-1, node-2, ...). The nodes share a SQLite file, unless you set
+    /// `store.url`. Ctrl-C stops all nodes. If this process is killed with SIGKILL, the nodes keep running.
     #[command(after_help = dev::EXAMPLES)]
     Dev(DevArgs),
     /// Show the cluster's leader, nodes, modules and problems.
@@ -91,7 +91,7 @@ pub(crate) enum Command {
     /// Inspect, query, delete, export and import the entities of a durable module.
     #[command(subcommand, after_help = entity::EXAMPLES)]
     Entity(EntityCommand),
-    /// View cluster logs, manage voters and the store, and check upgrades.
+    /// View cluster logs, check upgrades and adopt a copy of the store.
     #[command(subcommand, after_help = cluster::EXAMPLES)]
     Cluster(ClusterCommand),
     /// Generate the secret that nodes and operators derive their credentials from.
@@ -241,20 +241,18 @@ mod tests {
             ("outpost delivery run specials", false),
             ("outpost module adopt cart --from c7", true),
             ("outpost module adopt cart", false),
-            ("outpost cluster adopt-store 9b1d --leave-pending", true),
-            ("outpost cluster adopt-store", false),
+            ("outpost cluster adopt-store --node 127.0.0.1:1", true),
+            ("outpost cluster adopt-store 9b1d", false),
             ("outpost new --options-proto", true),
             ("outpost new shop --options-proto", false),
             ("outpost module scale cart every", true),
             ("outpost module scale cart 0", false),
             ("outpost module pin cart --to node-1", false),
-            ("outpost cluster voters set 2", false),
-            ("outpost cluster voters set auto --node 127.0.0.1:1", true),
             ("outpost placement show 3 --node 127.0.0.1:1", true),
             ("outpost placement show 3 -o json", true),
             ("outpost cluster check-compat old new -o json --tls", true),
-            ("outpost context set a --kubernetes statefulset/shop --namespace shop", true),
-            ("outpost context set a --kubernetes statefulset/shop --node 127.0.0.1:1", false),
+            ("outpost context set a --kubernetes deployment/shop --namespace shop", true),
+            ("outpost context set a --kubernetes deployment/shop --node 127.0.0.1:1", false),
             ("outpost context set a --node 127.0.0.1:1 --namespace shop", false),
             ("outpost context set a", false),
             ("outpost cluster check-compat old", false),

@@ -26,7 +26,6 @@ mod work_dir;
 use std::{
     collections::{BTreeMap, VecDeque},
     ffi::OsString,
-    fs,
     future::pending,
     io,
     net::SocketAddr,
@@ -228,29 +227,13 @@ impl DevSession<'_> {
         context: Option<&LocalContext>,
     ) -> Result<(), CliError> {
         let nodes = count(self.ports.len(), "node");
-        let known = &self.dir.known_nodes;
-        let state = if known.is_empty() { "new" } else { "from an earlier run; delete it to start fresh" };
+        let state = if self.dir.is_new { "new" } else { "from an earlier run; delete it to start fresh" };
         let program = build.origin.display();
         let mut lines = vec![format!("running {nodes} of {program}; data in {} ({state})", self.dir.path)];
         lines.push(format!("any     ingress {}  admin {}", front.ingress(), front.admin()));
         for (index, block) in self.ports.iter().enumerate() {
             let [ingress, admin, cluster] = [block.ingress(), block.admin(), block.cluster()];
             lines.push(format!("{}  ingress {ingress}  admin {admin}  cluster {cluster}", flags::name(index)));
-        }
-        let started: Vec<String> = (0..self.ports.len()).map(flags::name).collect();
-        let others: Vec<&str> = known.iter().filter(|name| !started.contains(name)).map(String::as_str).collect();
-        if !others.is_empty() {
-            lines.push(format!(
-                "note: some members of this cluster were not started: {}. The cluster cannot form a quorum without a \
-                 majority of its voters; run with --nodes {} to start them all, or delete {} to create a new cluster",
-                others.join(", "),
-                others
-                    .iter()
-                    .filter_map(|name| name.strip_prefix("node-")?.parse::<u16>().ok())
-                    .max()
-                    .unwrap_or_default(),
-                self.dir.path
-            ));
         }
         let elsewhere = context.map(|context| format!(" (elsewhere, export OUTPOST_CONTEXT={})", context.name));
         let elsewhere = elsewhere.unwrap_or_default();
@@ -383,20 +366,11 @@ impl DevSession<'_> {
         Ok(Ok(()))
     }
 
-    /// Creates the node's data directory and assembles its command line.
+    /// Assembles the node's command line.
     fn program_of(&self, node: usize, build: &Build) -> Result<child::SpawnConfig, CliError> {
-        let data_dir = flags::data_dir(&self.dir.path, node);
-        fs::create_dir_all(&data_dir).map_err(|error| DevError::Dir { path: data_dir.clone().into(), error })?;
         // The user's settings go last so that they take precedence.
         let settings: Vec<_> = self.overrides.setting().into_iter().chain(self.args.settings.clone()).collect();
-        let flags = NodeFlags {
-            node,
-            ports: &self.ports,
-            dir: &self.dir.path,
-            // Use the initial node count, because nodes added later join the existing cluster.
-            initial_nodes: usize::from(self.args.nodes),
-            settings: &settings,
-        };
+        let flags = NodeFlags { node, ports: self.ports[node], dir: &self.dir.path, settings: &settings };
         let arguments = flags.arguments().into_iter().map(Into::into).chain(self.arguments.iter().cloned());
         Ok(child::SpawnConfig {
             path: build.path(),

@@ -146,7 +146,6 @@ async fn run(cli: Cli) -> Result<(), CliError> {
         Command::Cluster(command) => match command {
             ClusterCommand::Log(args) => inspect::events::run(&args, out).await,
             ClusterCommand::Audit(args) => inspect::audit::run(&args, out).await,
-            ClusterCommand::Voters(args) => modify::voters::run(&args, out).await,
             ClusterCommand::CheckCompat(args) => compat::run(&args, out).await,
             ClusterCommand::AdoptStore(args) => modify::adopt::store(&args, out).await,
         },

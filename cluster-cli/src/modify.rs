@@ -9,7 +9,6 @@ pub(crate) mod node;
 pub(crate) mod relocate;
 pub(crate) mod rule;
 pub(crate) mod split;
-pub(crate) mod voters;
 
 use std::{env, time::Duration};
 

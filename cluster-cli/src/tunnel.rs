@@ -29,7 +29,7 @@ const MAX_OUTPUT: u64 = 4 << 10;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct KubernetesTarget {
-    /// Resource to pass to `kubectl port-forward`, such as `statefulset/shop` or `pod/shop-0`.
+    /// Resource to pass to `kubectl port-forward`, such as `deployment/shop` or `service/shop`.
     pub(crate) target: String,
     /// Namespace of the resource. Defaults to the namespace of the kubeconfig context.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -9,7 +9,7 @@ pub(crate) mod drain;
 pub(crate) mod follow;
 pub(crate) mod movement;
 
-use outpost_proto::admin::v1::{Cluster, ClusterModule, ClusterNode, MoveStatus};
+use outpost_proto::admin::v1::{Cluster, ClusterModule, MoveStatus};
 use outpost_proto::external::TARGET;
 
 use self::{drain::remaining, movement::phase};
@@ -51,8 +51,6 @@ pub(crate) enum WaitGoal {
     Removed { node: String },
     /// All modules that can be moved have left the node.
     Drained { node: String },
-    /// The cluster has `count` voters. A count of 0 lets the cluster choose the number.
-    Voters { count: u32 },
 }
 
 /// The desired hosts for a module.
@@ -116,7 +114,6 @@ impl WaitSpec {
                 false => WaitProgress::Done,
             },
             WaitGoal::Drained { node } => drain::on_cluster(cluster, node),
-            WaitGoal::Voters { count } => voters(cluster, *count),
         }
     }
 
@@ -203,34 +200,6 @@ fn describe_mismatch(cluster: &Cluster, target: &PlacementTarget) -> Option<Stri
     }
 }
 
-/// Returns `true` if the node can become a voter, which takes either a data directory or a diskless cluster.
-fn can_vote(cluster: &Cluster, node: &ClusterNode) -> bool {
-    node.persistent || cluster.era > 0
-}
-
-fn voters(cluster: &Cluster, count: u32) -> WaitProgress {
-    let voting = cluster.voters.len();
-    if cluster.desired_voters != count {
-        return WaitProgress::Pending("the voter count has not been updated yet".to_owned());
-    }
-    if count == 0 || usize::try_from(count) == Ok(voting) {
-        return WaitProgress::Done;
-    }
-    let eligible = cluster.nodes.iter().filter(|node| node.state == "ready" && can_vote(cluster, node)).count();
-    let ready = cluster.nodes.iter().filter(|node| node.state == "ready").count();
-    match usize::try_from(count) {
-        Ok(count) if eligible < count && eligible == ready => WaitProgress::Failed(format!(
-            "the cluster has {voting} of {count} voters because it has too few ready nodes ({ready}); add nodes or \
-             lower the voter count"
-        )),
-        Ok(count) if eligible < count => WaitProgress::Failed(format!(
-            "the cluster has {voting} of {count} voters because only {eligible} of the ready nodes have a data \
-             directory; add nodes with `node.data_dir` set"
-        )),
-        _ => WaitProgress::Pending(format!("{voting} of {count} voters")),
-    }
-}
-
 /// Returns `true` if the module's traffic is being switched to or from an external service.
 pub(crate) fn is_switching(module: &ClusterModule) -> bool {
     module.moving_to == TARGET && module.active_move.is_none() || module.kind == TARGET && !module.moving_to.is_empty()
@@ -257,7 +226,7 @@ pub(crate) fn problem_suffix(module: &ClusterModule) -> String {
 
 #[cfg(test)]
 mod tests {
-    use outpost_proto::admin::v1::{ModuleHost, Voter};
+    use outpost_proto::admin::v1::{ClusterNode, ModuleHost};
 
     use super::*;
 
@@ -358,30 +327,6 @@ mod tests {
         assert_eq!(counted(0, 0, two), WaitProgress::Done);
         assert_eq!(counted(2, 2, one), WaitProgress::Pending("cart is on 1 node, expected 2".to_owned()));
         assert_eq!(counted(1, 2, one), WaitProgress::Pending("cart is on 1 node, expected 1".to_owned()));
-    }
-
-    #[test]
-    fn wait_fails_when_too_few_nodes_can_vote() {
-        let node = |persistent| ClusterNode { state: "ready".to_owned(), persistent, ..ClusterNode::default() };
-        let mut cluster = Cluster {
-            index: 10,
-            voters: vec![Voter::default()],
-            nodes: vec![node(true), node(true), node(false)],
-            ..Cluster::default()
-        };
-        let wait = wait(0, WaitGoal::Voters { count: 3 });
-        assert_eq!(
-            wait.on_cluster(&cluster),
-            WaitProgress::Pending("the voter count has not been updated yet".to_owned())
-        );
-        cluster.desired_voters = 3;
-        assert!(
-            matches!(wait.on_cluster(&cluster), WaitProgress::Failed(text) if text.contains("only 2 of the ready nodes"))
-        );
-        cluster.nodes[2].persistent = true;
-        assert_eq!(wait.on_cluster(&cluster), WaitProgress::Pending("1 of 3 voters".to_owned()));
-        cluster.voters = vec![Voter::default(); 3];
-        assert_eq!(wait.on_cluster(&cluster), WaitProgress::Done);
     }
 
     #[test]

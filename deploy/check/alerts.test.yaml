@@ -10,7 +10,6 @@ tests:
       - {series: 'outpost_joined{namespace="a",job="shop",instance="a"}', values: 0x10 1x50}
       - {series: 'outpost_placement_has_leader{namespace="a",job="shop",instance="a"}', values: 1x60}
       - {series: 'outpost_lease_held{namespace="a",job="shop",instance="a"}', values: 1x60}
-      - {series: 'outpost_placement_voters{namespace="a",job="shop",instance="a",state="unreachable"}', values: 0x60}
       - {series: 'outpost_module_instance{namespace="a",job="shop",instance="a",module="cart",state="serving"}', values: 1x60}
       - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="store"}', values: 1x2 0x58}
       - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="index-build"}', values: 1x60}
@@ -37,7 +36,6 @@ tests:
       - {eval_time: 25m, alertname: OutpostNodeNotJoined}
       - {eval_time: 25m, alertname: OutpostNoLeader}
       - {eval_time: 25m, alertname: OutpostLeaseLost}
-      - {eval_time: 25m, alertname: OutpostVoterUnreachable}
       - {eval_time: 25m, alertname: OutpostModuleFailed}
       - {eval_time: 25m, alertname: OutpostModuleImpaired}
       - {eval_time: 25m, alertname: OutpostQueriesFailing}
@@ -64,7 +62,6 @@ tests:
       - {series: 'outpost_placement_has_leader{namespace="a",job="shop",instance="a"}', values: 0x60}
       - {series: 'outpost_placement_has_leader{namespace="a",job="shop",instance="b"}', values: 0x60}
       - {series: 'outpost_lease_held{namespace="a",job="shop",instance="a"}', values: 0x60}
-      - {series: 'outpost_placement_voters{namespace="a",job="shop",instance="a",state="unreachable"}', values: 1x60}
       - {series: 'outpost_module_instance{namespace="a",job="shop",instance="a",module="cart",state="failed"}', values: 1x60}
       - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="store"}', values: 3x60}
       - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="index"}', values: 1x60}
@@ -117,8 +114,8 @@ tests:
             exp_annotations:
               summary: Node has not joined the cluster.
               description: >-
-                Node a has not joined the cluster after 10 minutes and is not serving traffic. It may be unable to
-                discover its peers, or the cluster may have lost quorum. Check the node logs.
+                Node a has not joined the cluster after 10 minutes and is not serving traffic. It may be unable to reach
+                the database or its peers. Check the node logs.
       - {eval_time: 30s, alertname: OutpostNoLeader}
       - eval_time: 25m
         alertname: OutpostNoLeader
@@ -127,9 +124,8 @@ tests:
             exp_annotations:
               summary: Cluster has no leader.
               description: >-
-                No node has seen a placement log leader for more than 1 minute, which usually means that a majority of
-                voters are down. Modules cannot be moved, and exclusive modules stop serving when their leases expire.
-                See docs/cluster.md for how to restore quorum.
+                No node has seen a leader for more than 1 minute, which usually means that the database is unreachable.
+                Exclusive modules and cron jobs are paused until it is back. Run `outpost status` to see the error.
       - eval_time: 25m
         alertname: OutpostLeaseLost
         exp_alerts:
@@ -138,17 +134,8 @@ tests:
               summary: Node has lost its lease.
               description: >-
                 Node a has not held a valid lease for more than 1 minute and is not serving exclusive modules. It may be
-                unable to reach the leader, or its clock or threads may have stalled. Check the node logs and network
-                connectivity.
-      - eval_time: 25m
-        alertname: OutpostVoterUnreachable
-        exp_alerts:
-          - exp_labels: {namespace: a, job: shop, severity: warning}
-            exp_annotations:
-              summary: One or more voters are unreachable.
-              description: >-
-                1 voter(s) have been unreachable for more than 10 minutes. The cluster may lose quorum if another voter
-                fails. Run `outpost cluster voters` to list the affected nodes.
+                unable to reach the database or the leader, or its clock or threads may have stalled. Check the node
+                logs and network connectivity.
       - eval_time: 25m
         alertname: OutpostModuleFailed
         exp_alerts:
@@ -311,9 +298,8 @@ tests:
             exp_annotations:
               summary: Cluster has no leader.
               description: >-
-                No node has seen a placement log leader for more than 1 minute, which usually means that a majority of
-                voters are down. Modules cannot be moved, and exclusive modules stop serving when their leases expire.
-                See docs/cluster.md for how to restore quorum.
+                No node has seen a leader for more than 1 minute, which usually means that the database is unreachable.
+                Exclusive modules and cron jobs are paused until it is back. Run `outpost status` to see the error.
       - eval_time: 25m
         alertname: OutpostModuleHighErrorRate
         exp_alerts:

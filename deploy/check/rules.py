@@ -78,10 +78,8 @@ def scaled_deployments(spec):
 
 def check_pod(pod):
     spec = pod["spec"]
-    seeds = [environment(container).get("OUTPOST_CLUSTER__SEEDS", "") for container in spec["containers"]]
-    watches = any("kubernetes://" in each for each in seeds)
     expect(
-        spec.get("automountServiceAccountToken") is (watches or bool(scaled_deployments(spec))),
+        spec.get("automountServiceAccountToken") is bool(scaled_deployments(spec)),
         "the service account token must be mounted if and only if the pod uses the Kubernetes API",
     )
     expect(spec.get("enableServiceLinks") is False, "enableServiceLinks must be false")
@@ -117,7 +115,7 @@ def check_pod(pod):
 
 
 def check_node(manifest):
-    """Checks a StatefulSet or Deployment that runs Outpost nodes."""
+    """Checks a Deployment that runs Outpost nodes."""
     spec = pod_of(manifest)["spec"]
     [container] = spec["containers"]
     variables = environment(container)
@@ -135,16 +133,7 @@ def check_node(manifest):
     expect(startup["periodSeconds"] * startup["failureThreshold"] >= 120, "startupProbe must allow at least 2 minutes")
 
     expect(variables["OUTPOST_CLUSTER__SECRET"] == "", "the cluster secret must come from a Secret")
-    has_store = "OUTPOST_STORE__URL" in variables
-    expect(has_store != ("OUTPOST_CLUSTER__SEEDS" in variables), "nodes find each other through either a store or seeds")
-    if manifest["kind"] == "Deployment":
-        expect("OUTPOST_NODE__DATA_DIR" not in variables, "pods without a stable name must not have a data directory")
-        expect("OUTPOST_CLUSTER__INITIAL_VOTERS" not in variables, "pods without a stable name must not set initial_voters")
-    else:
-        expect(manifest["spec"]["podManagementPolicy"] == "Parallel", "podManagementPolicy must be Parallel")
-        # A restarted node must be ready for some time before it can vote again, and the leader only checks
-        # periodically.
-        expect(manifest["spec"]["minReadySeconds"] >= 15, "minReadySeconds is too short for a voter to rejoin")
+    expect(variables.get("OUTPOST_STORE__URL") == "", "the database URL must come from a Secret")
 
 
 def check_client_auth(variables):
@@ -168,7 +157,7 @@ def check_client_auth(variables):
 def check_metrics(by_name):
     """Checks that the metrics endpoint is reachable by Prometheus and closed to everything else."""
     for (kind, _), manifest in by_name.items():
-        if kind in ("StatefulSet", "Deployment"):
+        if kind == "Deployment":
             [container] = pod_of(manifest)["spec"]["containers"]
             declared = "metrics" in {port["name"] for port in container["ports"]}
             listens = "OUTPOST_METRICS__LISTEN" in environment(container)
@@ -190,18 +179,16 @@ def check_metrics(by_name):
 
 
 def check_roles(by_name):
-    """Checks that RBAC grants only the permissions that the pods need for discovery and for scaling pools."""
+    """Checks that RBAC grants only the permissions that the pods need for scaling pools."""
     roles, bindings = ([m for (kind, _), m in by_name.items() if kind == name] for name in ("Role", "RoleBinding"))
     expect(not any(kind.startswith("ClusterRole") for kind, _ in by_name), "cluster-wide RBAC is not allowed")
     pods = [pod["spec"] for manifest in by_name.values() if (pod := pod_of(manifest))]
     expected = []
-    if any("kubernetes://" in environment(pod["containers"][0]).get("OUTPOST_CLUSTER__SEEDS", "") for pod in pods):
-        expected.append({"apiGroups": ["discovery.k8s.io"], "resources": ["endpointslices"], "verbs": ["list", "watch"]})
     if pools := sorted({name for pod in pods for name in scaled_deployments(pod)}):
         expected.append({"apiGroups": ["apps"], "resources": ["deployments/scale"], "verbs": ["patch"], "resourceNames": pools})
     for name in pools:
         expect("replicas" not in by_name["Deployment", name]["spec"], f"an upgrade would reset {name}'s replicas")
-    rules = sorted((rule for role in roles for rule in role["rules"]), key=lambda rule: rule["verbs"])
+    rules = [rule for role in roles for rule in role["rules"]]
     expect(rules == expected, f"expected RBAC rules {expected}, got {rules}")
     bound = [binding["roleRef"]["name"] for binding in bindings]
     expect(bound == [role["metadata"]["name"] for role in roles], "each Role must have a matching RoleBinding")
@@ -285,7 +272,7 @@ def check_manifests(manifests):
                 named = {rule["onExitCodes"]["containerName"] for rule in policy["rules"]}
                 containers = {container["name"] for container in spec["containers"]}
                 expect(named == containers, f"podFailurePolicy refers to {named}, expected {containers}")
-            if kind in ("StatefulSet", "Deployment"):
+            if kind == "Deployment":
                 check_node(manifest)
                 check_client_auth(environment(pod_of(manifest)["spec"]["containers"][0]))
                 check_mounted_files(pod_of(manifest)["spec"], by_name)
@@ -293,10 +280,6 @@ def check_manifests(manifests):
                 for key, value in manifest["spec"]["selector"]["matchLabels"].items():
                     expect(labels.get(key) == value, f"selector label {key} does not match the pod template")
                 expect(not any("chart" in key or "version" in key for key in labels), "pod labels must not be versioned")
-            if kind == "StatefulSet":
-                service = by_name["Service", manifest["spec"]["serviceName"]]
-                expect(service["spec"]["clusterIP"] == "None", "the StatefulSet's Service must be headless")
-                expect(service["spec"]["publishNotReadyAddresses"] is True, "publishNotReadyAddresses must be true")
             if kind == "Service":
                 check_ports(manifest["spec"]["ports"], "port")
                 selector = manifest["spec"]["selector"]
@@ -309,8 +292,6 @@ def check_manifests(manifests):
                 expect(1 <= spec["minReplicas"] <= spec["maxReplicas"], "expected 1 <= minReplicas <= maxReplicas")
                 target = by_name["Deployment", spec["scaleTargetRef"]["name"]]
                 expect("replicas" not in target["spec"], "an autoscaled Deployment must not set replicas")
-            if kind == "PodDisruptionBudget" and manifest["spec"]["selector"]["matchLabels"]["app.kubernetes.io/component"] == "node":
-                expect(manifest["spec"]["maxUnavailable"] == 1, "maxUnavailable must be 1 to preserve quorum")
         except CheckError as failed:
             raise CheckError(f"{kind} {name}: {failed}") from failed
 
@@ -367,10 +348,9 @@ def changes(helm, chart):
 
     default = rendered(helm, chart, "-f", str(ci / "default-values.yaml"))
     expect(default.keys() == {("Deployment", name), ("Service", name)}, f"unexpected default resources: {list(default)}")
-    for values, kind in (("default", "Deployment"), ("endpointslices", "StatefulSet")):
-        arguments = ["-f", str(ci / f"{values}-values.yaml"), "--is-upgrade", "--set"]
-        few, many = (rendered(helm, chart, *arguments, f"replicas={count}")[kind, name] for count in (0, 7))
-        expect(few != many and pod_of(few) == pod_of(many), f"scaling a {kind} should not modify its pod template")
+    arguments = ["-f", str(ci / "default-values.yaml"), "--set"]
+    few, many = (rendered(helm, chart, *arguments, f"replicas={count}")["Deployment", name] for count in (0, 7))
+    expect(few != many and pod_of(few) == pod_of(many), "scaling should not modify the pod template")
     for value, resource in (
         ("placement.document.module.cart.pin.node=shop-2", ("ConfigMap", f"{name}-placement")),
         ("operators.bob.scope=read", ("ConfigMap", f"{name}-operators")),

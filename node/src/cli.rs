@@ -2,7 +2,6 @@
 
 mod check;
 mod command;
-mod data_dir;
 mod log;
 mod openapi;
 mod store_schema;
@@ -16,8 +15,9 @@ use std::{
 };
 
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
-use outpost_core::config::{ConfigSources, Configuration, Settings, default_file, platform};
+use outpost_core::config::{ConfigSources, Configuration, Secret, Settings, default_file, platform};
 use outpost_module::StartError;
+use outpost_placement::StateClass;
 use outpost_proto::{
     describe,
     graph::Graph,
@@ -38,22 +38,13 @@ mod exit {
     pub(crate) const NOT_STARTED: u8 = 3;
     /// A newer process has started under the same node name.
     pub(crate) const SUPERSEDED: u8 = 4;
-    /// The node lost contact with the cluster because gossip or the placement log terminated.
+    /// The node lost contact with the cluster because gossip terminated or its address changed.
     pub(crate) const DISCONNECTED: u8 = 5;
     /// A module blocked its thread for longer than `supervision.stuck_threshold`.
     pub(crate) const STUCK: u8 = 6;
     /// Base exit code for termination by a signal. The signal number is added to it, following the shell convention.
     pub(crate) const SIGNAL: u8 = 128;
 }
-
-/// Environment variable for the `cluster.epoch_offset` setting.
-const EPOCH_OFFSET: &str = "OUTPOST_CLUSTER__EPOCH_OFFSET";
-/// The environment variable for `cluster.takeover`, which is turned off once a node has made way for another.
-const TAKEOVER: &str = "OUTPOST_CLUSTER__TAKEOVER";
-/// Environment variable for the `auth.jwt.fallback_keys` setting.
-const FALLBACK_KEYS: &str = "OUTPOST_AUTH__JWT__FALLBACK_KEYS";
-/// Maximum size of the key set that is passed to a restarted program. Linux limits a variable to 128 KiB.
-const MAX_FALLBACK_KEYS: usize = 64 << 10;
 
 #[derive(Debug, Parser)]
 #[command(disable_help_subcommand = true, after_help = EXAMPLES)]
@@ -83,7 +74,7 @@ Exit codes:
   2      Invalid arguments or settings
   3      Failed to start
   4      Another process took over the node name
-  5      Gossip or the placement log terminated
+  5      Gossip terminated, or the advertised address changed
   6      A module was stuck
   128+N  Received signal N during startup, or as a second signal during shutdown";
 
@@ -315,9 +306,19 @@ impl App {
         })
     }
 
+    /// Puts the store in the working directory if a module is durable and no URL is set.
+    ///
+    /// This includes a module with its own database, whose fence only accepts the cluster that the store remembers.
+    fn choose_default_store(&self, settings: &mut Settings) {
+        let is_durable = self.modules.iter().any(|module| module.class() == StateClass::Durable);
+        if is_durable && settings.store.url.expose().is_empty() {
+            settings.store.url = Secret::new(format!("sqlite:.outpost-data/{}/store.db", self.name));
+        }
+    }
+
     fn run(self, program: Program, mut loaded: Configuration) -> Result<ExitCode, StartError> {
         log::to_stderr(&loaded.settings.log, OtelEnv(&loaded.otel).export());
-        data_dir::choose(&self, &mut loaded.settings);
+        self.choose_default_store(&mut loaded.settings);
         let Some(runtime) = runtime(&self.name, &loaded.settings) else { return Ok(ExitCode::from(exit::FAILED)) };
         let code = runtime.block_on(run(self, program, loaded));
         // Blocking work spawned by a module cannot be cancelled, so don't let it keep the process alive.
@@ -355,17 +356,7 @@ async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCo
     let settings = loaded.settings.clone();
     let is_behind_proxy = loaded.origin("ingress.allow_plaintext").ends_with(" PORT");
     let node = tokio::select! {
-        node = Node::start(app, program, loaded) => match node {
-            Err(error @ StartError::LogLost { epoch, .. }) => {
-                tracing::error!(%error, "placement log was lost; restarting to join the current cluster");
-                return Ok(reexec(&[(EPOCH_OFFSET, &epoch.to_string())]));
-            }
-            Err(StartError::Evicted(reason)) => {
-                tracing::warn!(reason, "restarting to join the current cluster");
-                return Ok(reexec(&[]));
-            }
-            node => node?,
-        },
+        node = Node::start(app, program, loaded) => node?,
         code = signals.recv() => return Ok(signal_exit_code(code)),
     };
     let admin = node.admin_address().map(tracing::field::display);
@@ -375,7 +366,7 @@ async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCo
         _ = signals.recv() => {}
         failure = node.failed() => {
             return Ok(tokio::select! {
-                code = handle_failure(node, failure, &settings) => code,
+                code = handle_failure(node, failure) => code,
                 signal = signals.recv() => signal_exit_code(signal),
             });
         }
@@ -430,31 +421,12 @@ fn signal_exit_code(signal: SignalKind) -> ExitCode {
     ExitCode::from(exit::SIGNAL + u8::try_from(signal.as_raw_value()).unwrap_or_default())
 }
 
-/// Stops a node that cannot remain in its cluster, and restarts the program if that helps.
-async fn handle_failure(node: Node, failure: NodeFailure, settings: &Settings) -> ExitCode {
-    match failure {
-        NodeFailure::Evicted(_) => tracing::warn!(reason = %failure, "restarting to join the current cluster"),
-        NodeFailure::Takeover => tracing::info!(reason = %failure, "stopping gracefully"),
-        _ => tracing::error!(%failure, "node failed; shutting down"),
-    }
-    // Pass on the token signing keys, so that a restart doesn't depend on the issuer being reachable.
-    let key_set = node.issuer_keys.as_ref().map(|keys| keys.key_set()).filter(|keys| keys.len() <= MAX_FALLBACK_KEYS);
-    let mut variables: Vec<(&str, &str)> = key_set.iter().map(|keys| (FALLBACK_KEYS, keys.as_str())).collect();
+/// Stops a node that cannot remain in its cluster.
+async fn handle_failure(node: Node, failure: NodeFailure) -> ExitCode {
+    tracing::error!(%failure, "node failed; shutting down");
     // Only some failures allow a graceful shutdown. After the others, the modules may already belong to other nodes, so we
     // must not hand them over or keep responding to calls.
     match failure {
-        NodeFailure::Takeover => {
-            node.stop().await;
-            // If the deploy fails, the platform expects this container to keep serving. Let the new node go first.
-            tokio::time::sleep(settings.cluster.lease_duration.get() / 2).await;
-            variables.push((TAKEOVER, "false"));
-            reexec(&variables)
-        }
-        NodeFailure::LogLost { epoch, .. } => {
-            node.stop().await;
-            let epoch = epoch.to_string();
-            reexec(&[&variables[..], &[(EPOCH_OFFSET, &epoch)]].concat())
-        }
         NodeFailure::AddressChanged { .. } => {
             node.stop().await;
             ExitCode::from(exit::DISCONNECTED)
@@ -463,25 +435,10 @@ async fn handle_failure(node: Node, failure: NodeFailure, settings: &Settings) -
             node.stop().await;
             ExitCode::from(exit::STUCK)
         }
-        NodeFailure::Evicted(_) => reexec(&variables),
-        NodeFailure::Superseded { .. } | NodeFailure::DataDirCopied { .. } => ExitCode::from(exit::SUPERSEDED),
-        NodeFailure::Gossip(_) | NodeFailure::Log(_) => ExitCode::from(exit::DISCONNECTED),
+        NodeFailure::Superseded { .. } => ExitCode::from(exit::SUPERSEDED),
+        NodeFailure::Gossip(_) => ExitCode::from(exit::DISCONNECTED),
         NodeFailure::Modules => ExitCode::from(exit::FAILED),
     }
-}
-
-/// Re-executes the program with additional environment variables, so that it joins the current cluster.
-///
-/// This function only returns if `exec` fails.
-fn reexec(variables: &[(&str, &str)]) -> ExitCode {
-    if let Ok(program) = std::env::current_exe() {
-        let mut program = std::process::Command::new(program);
-        program.args(std::env::args_os().skip(1)).envs(variables.iter().copied());
-        let error = std::os::unix::process::CommandExt::exec(&mut program);
-        tracing::error!(%error, "failed to re-execute the program");
-    }
-    tracing::error!(?variables, "automatic restart failed; restart the node with these environment variables");
-    ExitCode::from(exit::DISCONNECTED)
 }
 
 /// Logs a warning every minute for each non-loopback listener that is not encrypted. Never returns.

@@ -99,7 +99,7 @@ pub fn placement_document(data: &[u8]) {
     }
 }
 
-/// Applies each line of the input as a placement log entry. A panic here would crash every voter.
+/// Applies each line of the input as a placement log entry. A panic here would crash every node.
 pub fn placement_log(data: &[u8]) {
     let mut state = State::default();
     for (index, line) in data.split(|byte| *byte == b'\n').enumerate() {
@@ -140,7 +140,6 @@ pub fn tokens(data: &[u8]) {
     const KEYS: &[u8] = br#"{"keys": [{"kty": "EC", "crv": "P-256", "kid": "1",
         "x": "wbvOhIRfqYpXfQUOaa-WF9VQLnUjpYBiN6vBJ4sED1U", "y": "qOjppfQyeH9mBZwikAJ11KwsX3l-j7ew7e6NoFuQjSw"}]}"#;
     let settings = JwtSettings {
-        fallback_keys: String::new(),
         keys: String::new(),
         allow_plaintext: false,
         claims: None,

@@ -105,7 +105,7 @@
 //! | `postgres` | Enables storing durable state in PostgreSQL | Yes |
 //! | `otlp` | Enables exporting traces to an OpenTelemetry collector | No |
 //! | `aws-lc` | Uses AWS-LC instead of ring, which adds post-quantum key exchange to TLS | No |
-//! | `kubernetes` | Enables node discovery using EndpointSlices, and pools that scale a Deployment | No |
+//! | `kubernetes` | Enables pools that scale a Deployment | No |
 //! | `kubernetes-client` | Like `kubernetes`, but lets the application select the `k8s-openapi` version | No |
 //! | `dns` | Enables resolving external modules through SRV records or a specific name server | No |
 //!

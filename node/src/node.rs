@@ -18,7 +18,6 @@ mod store;
 mod store_url;
 mod stuck;
 pub(crate) mod subscribers;
-mod succession;
 pub mod testing;
 pub(crate) mod trace_export;
 
@@ -26,7 +25,6 @@ use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::future::LocalBoxFuture;
 use outpost_call::{
-    auth::issuer_keys::IssuerKeys,
     broadcast::hub::BroadcastHub,
     call::{channel::Channel, handle::Handle, route::Route, table::ServiceTable},
 };
@@ -38,7 +36,6 @@ use outpost_core::{
 use outpost_module::{Broadcast, StartError};
 use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName, shard::abbreviate};
 use outpost_server::{IngressServer, NodeInfo, NodePhase, SocketTracker, migration::DriverCommand};
-use outpost_store::node_store::NodeStore;
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::JoinSet,
@@ -84,17 +81,18 @@ pub struct Node {
     table: Arc<ServiceTable>,
     driver_commands: mpsc::Sender<DriverCommand>,
     cluster: Cluster,
-    store: Option<Arc<NodeStore>>,
+    #[cfg(outpost_simulation)]
+    store: Option<Arc<outpost_store::node_store::NodeStore>>,
     topics: Arc<BroadcastHub>,
     sockets: Arc<SocketTracker>,
-    /// The token signing keys, if they are fetched from the issuer.
-    pub(crate) issuer_keys: Option<Arc<IssuerKeys>>,
     /// The module driver and other background tasks, which are aborted when the node is dropped.
     _tasks: JoinSet<()>,
     /// If a module gets stuck, this receives its name after all modules have been moved off this node.
     stuck: watch::Receiver<Option<ModuleName>>,
     traces: Option<Exporter>,
     _control: Threads,
+    /// The lock on the node's name, which is released last.
+    _name_lock: Option<std::fs::File>,
 }
 
 /// Minimum time that module tasks are given to exit, even if draining calls used up the entire stop timeout.
@@ -176,8 +174,8 @@ impl Node {
 
     /// Waits for a failure that prevents the node from remaining in the cluster.
     ///
-    /// This happens if another process takes over the node's name, if a diskless node's cluster is replaced, if a module
-    /// is stuck, or if a core component (gossip, the placement log or the module driver) terminates. When this method
+    /// This happens if another process takes over the node's name, if a module is stuck, or if gossip or the module driver
+    /// terminates. Losing other nodes or the store is not a failure. When this method
     /// returns, the caller should stop the node and exit the process.
     ///
     /// # Cancel safety
@@ -185,7 +183,6 @@ impl Node {
     pub async fn failed(&self) -> NodeFailure {
         tokio::select! {
             failure = self.cluster.failed() => failure,
-            () = self.cluster.takeover_requested() => NodeFailure::Takeover,
             () = self.driver_commands.closed() => NodeFailure::Modules,
             module = first_value(self.stuck.clone()) => NodeFailure::Stuck(module),
         }
@@ -258,7 +255,7 @@ impl Node {
             sleep_until(port_closes).await;
         }
         self.sockets.close_gradually(self.settings.node.stop_timeout.get() / 4).await;
-        let departure = self.cluster.begin_shutdown();
+        self.cluster.begin_shutdown();
         // Limit the handover to half of the timeout, so that a module that cannot move still leaves time for in-flight
         // calls to finish.
         let handed_over = Instant::now() + self.settings.node.stop_timeout.get() / 2;
@@ -301,11 +298,7 @@ impl Node {
         let (done, response) = oneshot::channel();
         let _ = self.driver_commands.send(DriverCommand::Stop { grace, done }).await;
         let tasks_aborted = response.await.unwrap_or_default();
-        // The modules have stopped, so the mark includes their final commits.
-        if let Some(store) = &self.store {
-            store.write_mark().await;
-        }
-        self.cluster.leave(departure, deadline).await;
+        self.cluster.leave(deadline).await;
         // Stop the admin API after leaving, so that operators can inspect the node throughout its shutdown.
         if let Some(admin) = self.admin {
             admin.stop(Instant::now()).await;

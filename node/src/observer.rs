@@ -6,10 +6,10 @@ use outpost_call::{
     call::table::ServiceTable,
     context::{call_path::CallPath, origin::CallOrigin},
 };
+use outpost_cluster::Log;
 use outpost_core::machine::lease_end::LeaseExpiry;
 use outpost_placement::{assignment::Hosting, state::State};
 use outpost_proto::id::Incarnation;
-use outpost_raft::log::Log;
 use outpost_server::{ClusterHandle, admin};
 use outpost_sqlite::simulated::is_in_sync;
 use outpost_store::node_store::NodeStore;
@@ -67,7 +67,7 @@ pub struct Placement {
 impl NodeInspector {
     pub(crate) fn new(cluster: &Cluster, table: Arc<ServiceTable>, store: Option<Arc<NodeStore>>) -> Self {
         let log = cluster.log.clone();
-        let lease_end = Arc::clone(&cluster.lease.end);
+        let lease_end = Arc::clone(log.lease());
         Self { me: cluster.me.clone(), state: log.state(), log, lease_end, table, view: cluster.view.clone(), store }
     }
 
@@ -113,28 +113,16 @@ impl NodeInspector {
         Placement { index: state.index, records: records.collect() }
     }
 
-    /// Returns the leader of the placement log, according to this node.
+    /// Returns the leader, according to this node.
     #[must_use]
     pub fn leader(&self) -> Option<String> {
-        self.log.leadership().borrow().leader.as_ref().map(|(_, node)| node.to_string())
+        self.log.leadership().borrow().leader.as_ref().map(ToString::to_string)
     }
 
-    /// Returns `true` if this node is the leader and its leadership has been confirmed.
+    /// Returns `true` if this node is the leader.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.log.leadership().borrow().is_me
-    }
-
-    /// Returns the current voters, according to this node.
-    #[must_use]
-    pub fn voters(&self) -> Vec<String> {
-        self.log.leadership().borrow().voters.values().map(ToString::to_string).collect()
-    }
-
-    /// Returns this node's current Raft term.
-    #[must_use]
-    pub fn term(&self) -> u64 {
-        self.log.leadership().borrow().term
     }
 
     /// Returns the problems that `outpost status` would report. Must be called on this node's simulated machine.
@@ -156,7 +144,8 @@ impl NodeInspector {
             return Some("the node has not verified the current state of the store".to_owned());
         }
         let state = Arc::clone(&self.state.borrow());
-        state.store_problem(state.nodes.get(&self.me.node)?)
+        let outage = self.log.leadership().borrow().outage.clone();
+        outage.or_else(|| (!state.store.is_settled()).then(|| format!("the store has not settled: {:?}", state.store)))
     }
 
     /// Returns `true` if this node's lease is valid.

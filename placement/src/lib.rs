@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! document ─▶ spec ───┐
-//! live nodes, labels ─┼─▶ scheduler ─▶ commands ─▶ log (Raft) ─▶ state ─┬─▶ migration: start, open, seal, stop
-//! state ──────────────┘   on the leader                                 └─▶ destination: where calls go
+//! live nodes, labels ─┼─▶ scheduler ─▶ commands ─▶ log ─▶ state ─┬─▶ migration: start, open, seal, stop
+//! state ──────────────┘   on the leader                          └─▶ destination: where calls go
 //! ```
 //!
 //! The `outpost` crate executes these decisions, and the model checker verifies them. Applications should depend on
@@ -45,6 +45,6 @@ pub use spec::{HostingKind, KindName, Pin, ReplicaCount, Spec, StateClass};
 pub use state::{
     Command, Declarations, Event, Job, JobChange, JobStep, KnownStore, ModuleDeclaration, Node, Notice,
     OperatorRequest, OwnershipClaim, PackedState, Proposal, ProposalResult, Registration, Rejection, SpecVersion,
-    Split, State, StoreCopy, StoreReachability,
+    Split, State, StoreLineage, StoreRecovery,
 };
 pub use versions::CompatChecker;

@@ -29,8 +29,6 @@ mod replicated;
 mod shard_tests;
 mod sharded;
 mod step;
-#[cfg(test)]
-mod store_tests;
 mod targets;
 #[cfg(test)]
 mod tests;
@@ -78,7 +76,7 @@ pub struct SchedulingInfo<'a> {
     pub reports: RuntimeReports,
 }
 
-/// Scheduler input that is only relevant to external modules and pools.
+/// Scheduler input that is only relevant to modules without a single owner.
 #[derive(Debug, Clone, Default)]
 pub struct RuntimeReports {
     /// Reasons why each module cannot be switched to its external address yet.
@@ -89,6 +87,8 @@ pub struct RuntimeReports {
     pub busy: BTreeMap<ModuleName, BTreeSet<NodeId>>,
     /// Highest log index that has been applied by every node with an unexpired lease.
     pub applied_by_leased: u64,
+    /// Nodes that are known to be running, although they have no lease.
+    pub running_without_lease: BTreeSet<NodeId>,
 }
 
 impl RuntimeReports {
@@ -158,10 +158,6 @@ pub struct NodeSchedulingInfo {
     /// Whether the node is running the most recently deployed version of the program. Rebalancing is paused while any
     /// live node is outdated, since a rollout already causes many moves.
     pub newest: bool,
-    /// Reason why the node cannot host modules that keep their state in the cluster's store, if any.
-    pub store_problem: Option<String>,
-    /// Whether the store problem is a reason to move the modules that the node already hosts.
-    pub must_release_store: bool,
 }
 
 /// The availability of a node for scheduling.
@@ -250,38 +246,14 @@ pub struct PlacementProblem {
     pub reasons: Vec<String>,
 }
 
-/// Returns `true` if the plan can change just because time passes, since a pin or a grace period may expire.
+/// Returns `true` if the plan can change just because time passes, since a pin may expire.
 pub fn depends_on_time(info: &SchedulingInfo<'_>) -> bool {
     let mut pins = info.spec.modules.values().filter_map(|rules| rules.pin.as_ref());
-    let mut nodes = info.nodes.values().filter(|node| node.condition != NodeCondition::Left);
-    pins.any(|pin| pin.expires.is_some()) || nodes.any(|node| node.store_problem.is_some() && !node.must_release_store)
-}
-
-/// How long a node must have been without the store, while another node had it, before its modules are moved.
-///
-/// Nodes notice an outage or a recovery of the database at different times, and that must not move anything.
-const STORE_GRACE_MS: u64 = 4000;
-/// How long nodes have to follow a database failover before they are considered cut off.
-const FAILOVER_GRACE_MS: u64 = 10_000;
-
-/// Marks the nodes that are cut off from a store which other nodes can reach.
-fn mark_cut_off_nodes(state: &State, now: Timestamp, nodes: &mut BTreeMap<NodeId, NodeSchedulingInfo>) {
-    if state.store_switched_at.is_some_and(|at| now.millis_since(at) < FAILOVER_GRACE_MS) {
-        return;
-    }
-    let users = state.store_users().filter(|user| nodes[&user.node].condition.is_up());
-    let Some(reachable_since) = users.map(|user| state.nodes[&user.node].store_since).min() else { return };
-    for (node, info) in nodes.iter_mut().filter(|(_, info)| info.store_problem.is_some()) {
-        let record = &state.nodes[node];
-        let cut_off_since = reachable_since.max(record.store_since);
-        // A node that is connected to another instance may just be the first to have noticed a failover.
-        let grace_ms = if matches!(record.store, Some(Ok(_))) { FAILOVER_GRACE_MS } else { STORE_GRACE_MS };
-        info.must_release_store |= now.millis_since(cut_off_since) >= grace_ms;
-    }
+    pins.any(|pin| pin.expires.is_some())
 }
 
 impl<'a> SchedulingInfo<'a> {
-    /// Builds the scheduler input from the replicated state and the observed state of each node.
+    /// Builds the scheduler input from the state and the observed state of each node.
     ///
     /// Nodes that are missing from `observed` are treated as unresponsive.
     pub fn new(
@@ -321,12 +293,9 @@ impl<'a> SchedulingInfo<'a> {
                 leaving_store: state.leaving_store.clone(),
                 needs_state_check: record.needs_state_check,
                 newest: true,
-                store_problem: state.store_problem(record),
-                must_release_store: state.has_wrong_store(record),
             };
             nodes.insert(node.clone(), info);
         }
-        mark_cut_off_nodes(state, now, &mut nodes);
         // Only live nodes determine the newest version, so that a rolled-back version stops counting once its nodes are
         // gone.
         let versions = nodes.iter().filter(|(_, info)| info.condition.is_up()).map(|(node, _)| &state.nodes[node]);

@@ -1,4 +1,4 @@
-//! The replicated state machine behind the placement log.
+//! The state machine behind the placement log.
 //!
 //! The state machine is deterministic, so nodes that apply the same commands in the same order reach the same state.
 //!
@@ -33,8 +33,8 @@ mod orphans;
 mod pauses;
 mod programs;
 mod split;
+mod state_classes;
 mod store;
-mod succession;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -43,7 +43,7 @@ use std::{
 
 use outpost_proto::{
     admin::v1::AuditEntry,
-    id::{Epoch, Incarnation, ModuleName, NodeId, RaftId, Timestamp},
+    id::{Epoch, Incarnation, ModuleName, NodeId, Timestamp},
     protocol::ProtocolLevel,
 };
 use serde::{Deserialize, Serialize};
@@ -66,7 +66,7 @@ pub use orphans::Orphan;
 pub use pauses::Pause;
 pub use programs::PackedState;
 pub use split::Split;
-pub use store::{KnownStore, StoreCopy, StoreReachability};
+pub use store::{KnownStore, StoreLineage, StoreRecovery};
 
 /// Number of spec versions retained for rollback.
 const MAX_SPEC_VERSIONS: usize = 20;
@@ -75,22 +75,13 @@ const MAX_EVENTS: usize = 256;
 /// Number of operator request IDs retained for deduplication. Nodes retry a request for at most ten seconds.
 const MAX_REQUEST_IDS: usize = 256;
 
-/// The replicated state of the cluster, produced by applying the placement log.
+/// The state of the cluster, produced by applying the placement log.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct State {
     /// Index of the last applied entry.
     pub index: u64,
     /// Cluster ID, or an empty string until the first entry has been applied.
     pub cluster: String,
-    /// Position of a diskless cluster in its line of successors, starting at 1. Always 0 for a cluster with disks.
-    #[serde(default)]
-    pub era: u64,
-    /// ID of the cluster in era 1, if this cluster is one of its successors.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub first_cluster: Option<String>,
-    /// Whether the last node of a diskless cluster has left. No node can join after that.
-    #[serde(default)]
-    pub is_closed: bool,
     pub nodes: CopyOnWrite<BTreeMap<NodeId, Node>>,
     /// Module interfaces used by the cluster's current nodes, keyed by digest.
     pub interfaces: CopyOnWrite<BTreeMap<String, KnownInterface>>,
@@ -105,19 +96,12 @@ pub struct State {
     pub last_split: u64,
     /// Retained spec versions, oldest first. Never empty once a spec has been set.
     pub specs: CopyOnWrite<VecDeque<SpecVersion>>,
-    /// Highest epoch used by a previous cluster. All new epochs are greater than this.
+    /// Upper bound of the epochs that earlier instances of the store may have used. All new epochs are greater.
     pub epochs_above: Epoch,
     /// Ownership claims for modules whose data an operator has adopted from another cluster.
     pub adoptions: BTreeMap<ModuleName, OwnershipClaim>,
-    /// Store that holds the state of durable modules. Set when the first node connects to a store.
-    pub store: Option<KnownStore>,
-    /// Time at which the cluster last switched to another store or instance.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub store_switched_at: Option<Timestamp>,
-    /// Instances that are known to be outdated copies of the store, oldest first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub store_copies: Vec<StoreCopy>,
-    /// Number of times that a node has reported that the store lost its commits.
+    pub store: KnownStore,
+    /// Number of times that the store has lost commits, or may have.
     #[serde(default)]
     pub store_losses: u64,
     /// Most recent state loss that a node has reported for each module, excluding losses caused by failovers.
@@ -135,10 +119,6 @@ pub struct State {
     /// Methods whose deliveries an operator has paused, keyed by method path.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub paused_methods: CopyOnWrite<BTreeMap<String, Pause>>,
-    /// Raft IDs of removed members. These can never rejoin, because existing log entries may still refer to them.
-    pub retired: BTreeSet<RaftId>,
-    /// Number of voters requested by an operator, or 0 to choose automatically.
-    pub desired_voters: u32,
     pub events: VecDeque<Arc<Event>>,
     /// Audit log of operator changes.
     pub audit: CopyOnWrite<AuditLog>,
@@ -153,17 +133,8 @@ pub type Declarations = Arc<BTreeMap<ModuleName, ModuleDeclaration>>;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Node {
     pub generation: u64,
-    /// Unique ID of the node's data directory, as 128 random bits in hexadecimal.
-    pub marker: String,
     /// Generation from which on every earlier process of the node is known to have stopped.
-    pub marker_since: u64,
-    pub raft_id: RaftId,
-    /// Random ID of the node's most recent start. Empty if the node has no data directory.
-    pub start: String,
-    /// Whether the node's Raft log survives restarts. Unless the cluster is diskless, only such nodes vote alongside others.
-    pub persistent: bool,
-    /// Highest epoch from a previous cluster that the node is aware of.
-    pub epochs_above: Epoch,
+    pub stopped_since: u64,
     /// The node's lease duration, in milliseconds. While its lease is valid, the node assumes that its modules will not
     /// be failed over.
     pub lease_ms: u64,
@@ -177,8 +148,7 @@ pub struct Node {
     pub modules: Declarations,
     /// Whether the node is excluded from receiving new modules.
     pub cordoned: bool,
-    /// Whether the node is being drained. Draining moves the node's modules elsewhere and removes it from the set of
-    /// voters.
+    /// Whether the node is being drained. Draining moves the node's modules elsewhere.
     pub draining: bool,
     /// Whether an operator has allowed the drain to discard state that cannot be transferred.
     pub may_discard_state: bool,
@@ -188,11 +158,6 @@ pub struct Node {
     pub left_at: Timestamp,
     /// Protocol level of the Outpost version that the node is running.
     pub protocol: ProtocolLevel,
-    /// Result of the node's attempt to connect to the store, or `None` if none of its modules need a store.
-    pub store: Option<StoreReachability>,
-    /// Time at which the node's connection to the store last changed.
-    #[serde(default)]
-    pub store_since: Timestamp,
     /// Fingerprint of the program's executable, used to distinguish builds with the same version. Empty if unavailable.
     pub build: String,
     /// Value of the node's `cluster.allow_incompatible` setting.
@@ -398,10 +363,8 @@ pub enum Command {
     /// Records that a node has left the cluster after handing over its modules and shutting down.
     Leave(Incarnation),
     /// Removes a node that has left, unless it is cordoned or referenced by an assignment.
-    ///
-    /// The node can later rejoin as a new member, with or without its data directory.
     Expire(Incarnation),
-    /// Permanently removes a node.
+    /// Removes a node that has crashed. If it is still running after all, it registers again.
     RemoveNode(NodeId),
     /// Cordons or uncordons a node. Uncordoning also cancels any drain in progress.
     Cordon { node: NodeId, cordoned: bool },
@@ -412,23 +375,26 @@ pub enum Command {
         /// Whether to also move modules whose state cannot be transferred, discarding that state.
         discard_state: bool,
     },
-    /// Sets the number of voters to 1, 3 or 5, or to 0 to choose automatically.
-    SetVoters { count: u32 },
     /// Replaces the spec if its current version is `expect`.
     SetSpec { expect: u64, spec: Spec, reason: String },
     /// Changes a module's assignment if its current version is `expect`. Version 0 means that no assignment exists yet.
     Assignment { module: ModuleName, expect: AssignmentVersion, change: AssignmentChange, reason: String },
     /// Allows a module to take over a database that is owned by another cluster.
     Adopt { module: ModuleName, from: String },
-    /// Records that a node's store connection has changed.
-    ReportStore { reporter: Incarnation, store: StoreReachability },
-    /// Records that `instance` is a separate copy, because the witness can still commit to the cluster's store.
-    RejectStoreCopy { witness: Incarnation, instance: String },
     /// Records that the store has lost changes that a node had acknowledged.
     ReportStoreLoss { reporter: NodeId, text: String },
-    /// Switches the cluster to a different store, given its ID or instance. At least one node must already be connected
-    /// to the new store.
-    AdoptStore { id: String },
+    /// Records that the log is now in another instance of the store, or has gone back in time.
+    ///
+    /// The index of this entry must be higher than that of any entry that may have been lost.
+    ChangeStore { instance: String, timeline: String },
+    /// Ends the recovery that began with the `ChangeStore` at index `changed_at`.
+    RecoverStore { changed_at: u64, missing: Vec<NodeId> },
+    /// Stops using the store because another copy of it has the valid data, unless its lineage has changed.
+    AbandonStore { lineage: StoreLineage, reason: String },
+    /// Records that a running node has followed its `store.url` here from the instance `from`.
+    FollowStore { from: String },
+    /// Declares that this copy of the store has the valid data.
+    AdoptStore,
     /// Starts splitting a module or shard.
     Split(Split),
     /// Changes the assignments of multiple shards. Each change is accepted or rejected independently.
@@ -449,22 +415,10 @@ pub enum Command {
 pub enum Rejection {
     #[error("the cluster has already been created")]
     AlreadyCreated,
-    #[error("the cluster has shut down")]
-    Closed,
     #[error("node `{0}` is not a member of this cluster")]
     UnknownNode(NodeId),
     #[error("node `{node}` has restarted: generation {seen} was superseded by generation {known}")]
     Superseded { node: NodeId, known: u64, seen: u64 },
-    #[error(
-        "the data directory of node `{0}` belongs to a node that was removed or replaced; delete the directory to \
-         rejoin as a new node"
-    )]
-    Retired(NodeId),
-    #[error(
-        "the data directory of node `{node}` is a copy or an old backup of the one used by node `{of}`, which has \
-         started since the copy was made; delete the directory to rejoin as a new node"
-    )]
-    DataDirCopied { node: NodeId, of: NodeId },
     #[error(
         "module `{module}` has state in the store, but is not durable in this version; make it durable again. \
          To start it with empty state instead, stop all nodes and set `cluster.allow_incompatible = [{allowed_by}]` on \
@@ -483,13 +437,12 @@ pub enum Rejection {
          upgrade Outpost one level at a time, or run `outpost node remove NODE` if that node no longer exists"
     )]
     Protocol { node: NodeId, level: ProtocolLevel, other: NodeId, other_level: ProtocolLevel },
-    #[error(
-        "no node is connected to store `{0}`; run `outpost module describe MODULE` to see which store each node is \
-         using"
-    )]
-    UnknownStore(String),
-    #[error("invalid voter count {0}: expected 1, 3 or 5, or 0 for automatic")]
-    InvalidVoterCount(u32),
+    #[error("the cluster is recovering from a restart or failover of its database; try again in a few seconds")]
+    StoreRecovering,
+    #[error("the cluster has stopped using this database, because {0}")]
+    StoreAbandoned(String),
+    #[error("the state of the store has changed in the meantime")]
+    StoreChanged,
     #[error(
         "the placement was modified concurrently (expected version {expected}, found {current}); review the changes \
          and try again"
@@ -536,7 +489,7 @@ impl State {
     /// # Errors
     /// Returns an error if the command is not valid in the current state, in which case only the index is updated.
     pub fn apply(&mut self, index: u64, proposal: &Proposal) -> ProposalResult {
-        self.index = index;
+        let previous = std::mem::replace(&mut self.index, index);
         // A node retries a proposal whose response was lost, so the same request may appear in the log twice.
         if let Some(operator_request) = &proposal.operator_request
             && let Some((_, first)) = self.requests.iter().find(|(id, _)| *id == operator_request.id)
@@ -545,10 +498,8 @@ impl State {
         }
         let events = match &proposal.command {
             Command::Batch(_) => self.apply_batch(proposal)?,
-            command => {
-                let event = self.change(proposal, command)?;
-                std::iter::once(event).chain(self.follow_store(proposal.at)).collect()
-            }
+            Command::ChangeStore { instance, timeline } => vec![self.change_store(instance, timeline, previous)],
+            command => vec![self.change(proposal, command)?],
         };
         let Proposal { at, author, operator_request, .. } = proposal;
         if let Some(OperatorRequest { id, node, from, kind, text }) = operator_request {
@@ -599,8 +550,9 @@ impl State {
     }
 
     fn change(&mut self, proposal: &Proposal, command: &Command) -> Result<EventDraft, Rejection> {
+        self.check_store(command)?;
         match command {
-            Command::Batch(_) => unreachable!("batches are handled by `apply_batch`"),
+            Command::Batch(_) | Command::ChangeStore { .. } => unreachable!("`apply` handles these commands"),
             Command::CreateCluster { cluster } => self.create_cluster(cluster),
             Command::Register(registration) => self.register(registration, proposal.at),
             Command::PassStateCheck(incarnation) => self.pass_state_check(incarnation),
@@ -609,17 +561,17 @@ impl State {
             Command::RemoveNode(node) => self.remove_node(node),
             Command::Cordon { node, cordoned } => self.cordon(node, *cordoned),
             Command::Drain { node, reason, discard_state } => Ok(self.drain(node, *discard_state)?.because(reason)),
-            Command::SetVoters { count } => self.set_voters(*count),
             Command::SetSpec { expect, spec, reason } => self.set_spec(proposal, *expect, spec, reason),
             Command::Assignment { module, expect, change, reason } => {
                 self.check_version(module, *expect)?;
                 Ok(self.change_assignment(proposal, module, change)?.about(module).because(reason))
             }
             Command::Adopt { module, from } => Ok(self.adopt(self.index, module, from)),
-            Command::ReportStore { reporter, store } => self.report_store(reporter, store, proposal.at),
-            Command::RejectStoreCopy { witness, instance } => self.reject_store_copy(witness, instance),
             Command::ReportStoreLoss { reporter, text } => Ok(self.report_store_loss(proposal, reporter, text)),
-            Command::AdoptStore { id } => self.adopt_store(id, proposal.at),
+            Command::RecoverStore { changed_at, missing } => self.recover_store(proposal, *changed_at, missing),
+            Command::AbandonStore { lineage, reason } => self.abandon_store(lineage, reason),
+            Command::FollowStore { from } => self.follow_store(from),
+            Command::AdoptStore => Ok(self.adopt_store()),
             Command::Split(split) => Ok(self.start_split(proposal, split)?.about(&split.module)),
             Command::Job { module, name, change } => self.change_job(module, name, change),
             Command::PauseMethod { module, method, reason } => self.pause_method(proposal, module, method, reason),
@@ -634,16 +586,6 @@ impl State {
         }
         cluster.clone_into(&mut self.cluster);
         Ok(EventDraft::new("cluster-created", format!("created cluster {cluster}")))
-    }
-
-    fn set_voters(&mut self, count: u32) -> Result<EventDraft, Rejection> {
-        let text = match count {
-            0 => "set voter count to automatic".to_owned(),
-            1 | 3 | 5 => format!("set voter count to {count}"),
-            _ => return Err(Rejection::InvalidVoterCount(count)),
-        };
-        self.desired_voters = count;
-        Ok(EventDraft::new("voters-changed", text))
     }
 
     fn set_spec(
@@ -684,7 +626,7 @@ impl State {
         LossRecord { index: self.index, at: proposal.at, text }
     }
 
-    /// Returns the next epoch for an assignment, skipping any epochs used by a previous cluster.
+    /// Returns the next epoch for an assignment, skipping any that an earlier instance of the store may have used.
     fn next_epoch(&self, assignment: &Assignment) -> Epoch {
         assignment.epoch.max(self.epochs_above).next()
     }

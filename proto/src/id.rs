@@ -232,11 +232,6 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// The ID of a Raft member.
-///
-/// This is a random 63-bit number that is generated when a data directory is created, and is never reused.
-pub type RaftId = u64;
-
 /// A wall-clock time, in milliseconds since the Unix epoch.
 ///
 /// Timestamps are used for display and expiry, but never for ordering events.

@@ -22,10 +22,8 @@ pub mod gossip {
     pub const VERSION: &str = "app.version";
     /// The node's [protocol level](crate::protocol), in decimal.
     pub const PROTOCOL: &str = "protocol";
-    /// The node's Raft member ID.
-    pub const RAFT_ID: &str = "raft.id";
-    /// Set to `true` if the node persists its Raft log across restarts.
-    pub const PERSISTENT: &str = "persistent";
+    /// The instance of the store that the node uses and the ones that it replaces, as a JSON object.
+    pub const STORE: &str = "store";
     /// The ID of the cluster that the node belongs to.
     pub const CLUSTER: &str = "cluster";
     /// The reason the node considers its wall clock unreliable, or an empty string if the clock is healthy.

@@ -127,7 +127,8 @@ impl TestCluster {
         self.nodes.remove(node).expect("checked above that the node is running").node
     }
 
-    /// Partitions two nodes from each other in both directions. The test itself can still reach both nodes.
+    /// Partitions two nodes from each other in both directions. Both can still reach the store, and the test
+    /// can still reach both.
     pub fn partition(&self, a: &str, b: &str) {
         assert!(!std::ptr::eq(self.running(a), self.running(b)), "cannot partition node `{a}` from itself");
         self.network

@@ -13,7 +13,7 @@ type ConfigHook = Arc<dyn Fn(&str, &Path, ConfigSources) -> ConfigSources + Send
 #[must_use]
 pub struct Setup {
     pub(crate) nodes: usize,
-    pub(crate) voters: usize,
+    pub(crate) initial_nodes: usize,
     pub(crate) is_relayed: bool,
     /// Settings as `(key, value, node)`, where a `node` of `None` applies to all nodes. Later entries take precedence.
     settings: Vec<(String, String, Option<String>)>,
@@ -25,14 +25,14 @@ pub struct Setup {
 
 /// Creates a [`Setup`] for a cluster of `count` nodes, named `n1`, `n2` and so on.
 ///
-/// A cluster of three or more nodes tolerates the loss of any single node.
+/// The nodes share one SQLite store, and the cluster keeps working for as long as any of them is running.
 ///
 /// The default settings are tuned for tests. Automatic rebalancing is disabled, failover takes only a few seconds,
-/// calls wait long enough to ride out a failover, and all nodes share a single store.
+/// and calls wait long enough to ride out a failover.
 pub fn nodes(count: usize) -> Setup {
     let setup = Setup {
         nodes: count,
-        voters: if count < 3 { 1 } else { 3 },
+        initial_nodes: if count < 3 { 1 } else { 3 },
         is_relayed: true,
         settings: Vec::new(),
         app_hooks: Vec::new(),
@@ -105,9 +105,12 @@ impl Setup {
         Self { encodes: true, ..self }
     }
 
-    /// Sets the number of nodes that bootstrap the cluster as its initial voters. Must be 1, 3 or 5.
-    pub fn voters(self, voters: usize) -> Self {
-        Self { voters, ..self }
+    /// Sets the number of nodes that start together. The first placement waits for them and spreads the modules across
+    /// them. The remaining nodes then join one at a time.
+    ///
+    /// Defaults to 3, or to 1 in a smaller cluster, so that all modules start on `n1`.
+    pub fn initial_nodes(self, count: usize) -> Self {
+        Self { initial_nodes: count, ..self }
     }
 
     /// Connects nodes directly instead of through relays.

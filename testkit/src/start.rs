@@ -36,8 +36,8 @@ impl Setup {
 
     async fn begin(self, app: Box<dyn Fn(&str) -> App + Send + Sync>) -> TestCluster {
         let count = self.nodes;
-        let voters = self.voters;
-        assert!((1..=count).contains(&voters), "cannot start a cluster of {count} nodes with {voters} voters");
+        let initial = self.initial_nodes;
+        assert!((1..=count).contains(&initial), "cannot start a cluster of {count} nodes with {initial} initial nodes");
         if let Ok(filter) = EnvFilter::try_from_default_env() {
             // Ignore the error, which only means that a global subscriber has already been installed.
             let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).try_init();
@@ -50,13 +50,11 @@ impl Setup {
             ports: Vec::new(),
             store: TestStore::default(),
             clock_offset_ms: tokio::sync::watch::Sender::default(),
-            dir: tempfile::tempdir().expect("failed to create a temporary data directory"),
+            dir: tempfile::tempdir().expect("failed to create a temporary directory"),
             setup: self,
         };
         let names: Vec<String> = (1..=count).map(|index| format!("n{index}")).collect();
-        // Multiple initial voters must start together to form a quorum. A single voter can create the cluster by
-        // itself.
-        let (first, later) = names.split_at(if voters > 1 { voters } else { 0 });
+        let (first, later) = names.split_at(initial);
         cluster.start_together(first).await;
         for name in later {
             cluster.add(name).await;
@@ -84,23 +82,21 @@ impl TestCluster {
     /// Panics if the node is already running, or if it does not join the cluster within 30 seconds.
     pub async fn try_add(&mut self, name: &str) -> Result<(), StartError> {
         assert!(!self.nodes.contains_key(name), "node `{name}` is already running");
-        let address = self.network.is_some().then(|| self.reserve());
-        let sources = self.sources_with(name, address, &self.addresses());
-        let reason = format!("node `{name}` to join (a majority of voters must be running and able to reach it)");
-        let node = within(&reason, self.program(name, address).start(&sources)).await?;
+        let (app, sources) = self.prepare(name);
+        let node = within(&format!("node `{name}` to join the cluster"), app.start(&sources)).await?;
         self.insert_node(name, node);
         Ok(())
     }
 
-    /// Restarts a node that was killed or stopped, using its existing data directory.
+    /// Restarts a node that was killed or stopped.
     ///
     /// # Panics
     /// Panics if the node fails to start.
     pub async fn restart(&mut self, name: &str) {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         while let Err(error) = self.try_add(name).await {
-            // A killed node's threads may briefly hold on to the lock on its data directory or placement log, so retry.
-            let is_locked = error.to_string().contains("by another process") && Instant::now() < deadline;
+            // A killed node's threads may briefly hold on to the lock on its name, so retry.
+            let is_locked = error.to_string().contains("is already running") && Instant::now() < deadline;
             assert!(is_locked, "node `{name}` failed to start: {error}");
             sleep(Duration::from_millis(10)).await;
         }
@@ -145,34 +141,32 @@ impl TestCluster {
     /// Returns the configuration for a node, so that a test can start the node manually.
     #[must_use]
     pub fn sources(&self, name: &str) -> ConfigSources {
-        self.sources_with(name, None, &self.addresses())
+        self.sources_with(name, None)
     }
 
-    /// Starts the initial voters concurrently. Their addresses are reserved up front so that they can be used as seeds.
+    /// Starts the initial nodes concurrently.
     async fn start_together(&mut self, names: &[String]) {
-        let addresses: Vec<SocketAddr> = names.iter().map(|_| self.reserve()).collect();
-        let starts = names.iter().zip(&addresses).map(|(name, address)| {
-            let sources =
-                self.sources_with(name, Some(*address), &addresses).set("cluster.initial_voters", &list(names));
-            let program = self.program(name, Some(*address));
-            // Panic inside the future rather than after the join, because the other voters would wait for this node
+        let mut starts = Vec::new();
+        for name in names {
+            let (mut app, sources) = self.prepare(name);
+            testing::set_initial_nodes(&mut app, names.len());
+            // Panic inside the future rather than after the join, because the other nodes would wait for this one
             // forever.
-            async move {
-                program.start(&sources).await.unwrap_or_else(|error| panic!("node `{name}` failed to start: {error}"))
-            }
-        });
-        let started = within("the initial voters to start", join_all(starts.collect::<Vec<_>>())).await;
+            starts.push(async move {
+                app.start(&sources).await.unwrap_or_else(|error| panic!("node `{name}` failed to start: {error}"))
+            });
+        }
+        let started = within("the initial nodes to start", join_all(starts)).await;
         for (name, node) in names.iter().zip(started) {
             self.insert_node(name, node);
         }
     }
 
-    fn reserve(&mut self) -> SocketAddr {
-        self.ports.push_mut(Port::reserve()).address
-    }
-
-    fn addresses(&self) -> Vec<SocketAddr> {
-        self.nodes.values().map(|running| running.node.cluster_address()).collect()
+    /// Returns the application and configuration for a new process of a node.
+    fn prepare(&mut self, name: &str) -> (App, ConfigSources) {
+        // The simulated network identifies a node by its address, so the address must be known up front.
+        let address = self.network.is_some().then(|| self.ports.push_mut(Port::reserve()).address);
+        (self.program(name, address), self.sources_with(name, address))
     }
 
     fn program(&self, name: &str, address: Option<SocketAddr>) -> App {
@@ -191,13 +185,11 @@ impl TestCluster {
         app
     }
 
-    fn sources_with(&self, name: &str, address: Option<SocketAddr>, seeds: &[SocketAddr]) -> ConfigSources {
-        let sources = ConfigSources::on_free_ports()
-            .set("node.name", name)
-            .set("node.data_dir", &self.dir().join(name).to_string_lossy())
-            .set("cluster.seeds", &list(seeds));
-        let sources =
-            address.iter().fold(sources, |sources, address| sources.set("cluster.listen", &address.to_string()));
+    fn sources_with(&self, name: &str, address: Option<SocketAddr>) -> ConfigSources {
+        let mut sources = ConfigSources::on_free_ports().set("node.name", name);
+        if let Some(address) = address {
+            sources = sources.set("cluster.listen", &address.to_string());
+        }
         self.setup.complete(sources, name, self.dir())
     }
 
@@ -209,9 +201,4 @@ impl TestCluster {
             RunningNode { node, admin: AdminClient::new((self.setup.connect_admin)(address)) },
         );
     }
-}
-
-/// Formats `items` as a TOML array of strings.
-fn list(items: &[impl ToString]) -> String {
-    format!("{:?}", items.iter().map(ToString::to_string).collect::<Vec<_>>())
 }

@@ -21,6 +21,9 @@ pub struct TestStore(pub(crate) Arc<Mutex<StoreFaults>>);
 
 impl TestStore {
     /// Makes all subsequent store requests fail. Calls that need the store will fail after `store.timeout`.
+    ///
+    /// The nodes cannot renew their leases either, so exclusive modules pause until [`Self::heal`] if the outage lasts
+    /// for more than about half of `cluster.lease_duration`. Replicated modules keep serving.
     pub fn fail(&self) {
         self.0.lock().is_down = true;
     }

@@ -41,14 +41,8 @@ pub fn exclusive_host(view: &Cluster, name: &str) -> Result<(String, u64), Strin
 
 /// Formats a view for inclusion in a timeout's panic message.
 pub(crate) fn format_view(view: &Cluster) -> String {
-    let mut text = format!(
-        "seen by {}: leader {:?}, index {}, placement {}, voters {:?}\n",
-        view.seen_by,
-        view.leader,
-        view.index,
-        view.placement,
-        view.voters.iter().map(|voter| (voter.node.as_str(), voter.state.as_str())).collect::<Vec<_>>()
-    );
+    let Cluster { seen_by, leader, index, placement, problems, .. } = view;
+    let mut text = format!("seen by {seen_by}: leader {leader:?}, index {index}, placement {placement} {problems:?}\n");
     for node in &view.nodes {
         let _ = writeln!(text, "  {} ({}): {} {}", node.name, node.generation, node.state, node.modules.join(" "));
     }

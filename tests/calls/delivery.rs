@@ -350,7 +350,7 @@ async fn stream_resumes_over_moves_without_gap_or_duplicate() {
 
 /// Starts a cluster that can survive losing the module's host. Returns that host's name and a handle on another node.
 async fn with_victim() -> (TestCluster, Arc<Ledger>, String, DeliveriesHandle) {
-    let setup = nodes(3).voters(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s");
+    let setup = nodes(3).initial_nodes(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s");
     let (cluster, ledger) = cluster(setup).await;
     let leader = cluster.view_at("n1").await.leader;
     let mut others = cluster.node_names();

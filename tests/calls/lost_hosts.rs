@@ -17,7 +17,7 @@ use tonic::Code;
 async fn start(rules: &str, hosts: usize) -> (TestCluster, Arc<Ledger>) {
     let ledger = Arc::new(Ledger::default());
     let shared = Arc::clone(&ledger);
-    let setup = nodes(4).voters(1).set("cluster.max_voters", "1").set("cluster.lease_duration", "2s");
+    let setup = nodes(4).set("cluster.lease_duration", "2s");
     let setup = setup.set("node.labels.role", "host").set_on("n1", "node.labels.role", "caller");
     let cluster = setup.start_each(move |node| deliveries::stateless_app(node, &shared)).await;
     cluster.apply(&format!("[module.deliveries]\nrequire = {{ role = 'host' }}\n{rules}")).await;

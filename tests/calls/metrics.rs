@@ -82,7 +82,6 @@ async fn exposed_metrics_match_their_documentation() {
     let cluster = cluster::secured_nodes(2, &authority)
         .set("external.outside.address", "http://127.0.0.1:1")
         .set("metrics.listen", "127.0.0.1:0")
-        .set("store.url", "sqlite:{dir}/store.db")
         .set("supervision.stall_threshold", "50ms")
         .set_on("n1", "ingress.tls.certificate", files.certificate.to_str().unwrap())
         .set_on("n1", "ingress.tls.key", files.key.to_str().unwrap())
@@ -194,10 +193,10 @@ async fn metrics_port_is_opt_in_and_loopback_unless_allowed() {
 async fn metrics_are_served_before_the_node_has_joined() {
     let at = ports::reserve();
     let waiting = ConfigSources::on_free_ports().set("metrics.listen", &at.to_string());
-    // The other two voters never start, so the node cannot join.
-    let waiting = waiting.set("cluster.initial_voters", "[\"node-1\", \"node-2\", \"node-3\"]");
+    // Nothing listens at the store's address, so the node cannot join.
+    let waiting = waiting.set("store.url", &format!("postgres://shop@{}/shop", ports::reserve()));
     tokio::select! {
-        started = app(ScriptedService::default()).start(&waiting) => panic!("startup should block without a quorum: {started:?}"),
+        started = app(ScriptedService::default()).start(&waiting) => panic!("startup should block without the store: {started:?}"),
         () = outpost_testkit::until("a response", async || match get(at, "/metrics", "*/*").await {
             Ok((_, page)) if page.contains("outpost_build_info{application=\"kinds\",version=\"1.0.0\"") => {
                 assert!(page.contains("\noutpost_joined 0\n"), "{page}");
@@ -382,9 +381,9 @@ async fn policy_refusals_are_counted_also_in_audit_mode() {
 // ---- The cluster ----
 
 #[tokio::test]
-async fn metrics_show_leader_voters_and_live_nodes() {
+async fn metrics_show_leader_and_live_nodes() {
     let mut cluster =
-        nodes(3).voters(3).set("metrics.listen", "127.0.0.1:0").start(|| app(ScriptedService::default())).await;
+        nodes(3).initial_nodes(3).set("metrics.listen", "127.0.0.1:0").start(|| app(ScriptedService::default())).await;
     let view = cluster.view_at("n1").await;
     for name in cluster.node_names() {
         let node = cluster.node(&name);
@@ -394,21 +393,15 @@ async fn metrics_show_leader_voters_and_live_nodes() {
         until(node, "outpost_cluster_nodes", &[("state", "ready")], |ready| ready == 3.0).await;
         until(node, "outpost_cluster_modules", &[("state", "serving")], |serving| serving == 2.0).await;
         let page = scrape(node).await;
-        assert_eq!(page.sum("outpost_placement_voter", &[]), 1.0);
         assert_eq!(page.sum("outpost_placement_has_leader", &[]), 1.0);
-        assert_eq!(page.sum("outpost_placement_voters", &[]), 3.0);
-        assert!(page.sum("outpost_placement_term", &[]) >= view.term as f64);
         assert!(page.sum("outpost_placement_applied_index", &[]) > 0.0);
     }
     let gone = view.leader.clone();
-    let term = view.term as f64;
     cluster.kill(&gone);
     let left = cluster.node_names();
     for name in &left {
         let node = cluster.node(name);
-        until(node, "outpost_placement_term", &[], |now| now > term).await;
         until(node, "outpost_cluster_nodes", &[("state", "dead")], |dead| dead == 1.0).await;
-        until(node, "outpost_placement_voters", &[("state", "unreachable")], |unreachable| unreachable == 1.0).await;
     }
     outpost_testkit::until("one leader", async || {
         let mut leaders = 0.0;

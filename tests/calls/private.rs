@@ -141,7 +141,7 @@ async fn declaration_that_could_expose_a_method_by_accident_fails_the_start() {
 
 #[tokio::test]
 async fn client_cannot_call_private_shop_methods() {
-    let cluster = nodes(1).set("store.url", "sqlite:{dir}/store.db").start(shop::app).await;
+    let cluster = nodes(1).start(shop::app).await;
     assert_refused(PaymentClient::new(cluster.client("n1")).refund(RefundRequest::default()).await, "is private");
     assert_refused(OrderSagaClient::new(cluster.client("n1")).start(Purchase::default()).await, "is private");
 }

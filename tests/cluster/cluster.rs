@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, BoxError, ConfigSources, Context, Module, NodeFailure, StateClass};
+use outpost::{App, BoxError, Context, Module, NodeFailure, StateClass};
 use outpost_proto::{
     admin::v1::{
         self as admin, ApplyRequest, CordonRequest, Document, DrainRequest, ExplainRequest, HistoryRequest,
@@ -24,11 +24,11 @@ use outpost_proto::{
 use outpost_testkit::{until, within};
 use outpost_tests::{
     ScriptedService, app,
-    cluster::{TestCluster, connection, exclusive_host, module, nodes, serving_hosts},
+    cluster::{TestCluster, behind_proxy, connection, exclusive_host, module, nodes, serving_hosts},
     failure,
     load::{Load, Report},
+    postgres::Postgres,
     relay,
-    scrape::probe,
     v1::{
         Answer, Ask, Deed, KindsHandle, RelayHandle,
         everywhere_client::EverywhereClient,
@@ -222,6 +222,8 @@ async fn waiting_calls_are_limited_in_bytes_and_block_no_others() {
 async fn waiting_call_completes_when_module_returns() {
     let (mut cluster, book) = witnessed(nodes(2).set("cluster.max_call_wait", "20s")).await;
     cluster.move_module("kinds", "n2").await;
+    // Without the pin, the module could fail over to n1 while n2 is still starting.
+    cluster.apply("[module.kinds]\npin = { node = \"n2\", reason = \"a test\" }").await;
     cluster.host_of("kinds").await;
     cluster.kill("n2");
     let handle: KindsHandle = cluster.handle("n1");
@@ -250,7 +252,7 @@ async fn failover_skips_node_whose_factory_fails() {
         };
         App::new("frail", "1.0.0").add(Module::new("frail", factory).public().stateless())
     };
-    let mut cluster = nodes(3).voters(3).set("cluster.lease_duration", "2s").start_each(app).await;
+    let mut cluster = nodes(3).initial_nodes(3).set("cluster.lease_duration", "2s").start_each(app).await;
     let home = cluster.host_of("frail").await;
     arm.store(true, Ordering::SeqCst);
     cluster.kill(&home);
@@ -278,7 +280,7 @@ async fn hundreds_of_modules_on_one_node_overflow_neither_gossip_nor_the_log() {
         (0..400).map(filler).fold(app(ScriptedService::default()), App::add)
     };
     // The fillers declare no state, so they stay on the first node.
-    let cluster = nodes(2).voters(1).start(program).await;
+    let cluster = nodes(2).initial_nodes(1).start(program).await;
     // Replica status is only reported through gossip, so this checks that gossip still works.
     cluster.apply("module.relay = { kind = \"replicated\", replicas = 2 }").await;
     cluster.hosts_of("relay", 2).await;
@@ -529,7 +531,7 @@ async fn stopping_node_hands_over_modules_and_no_call_fails() {
 
 #[tokio::test]
 async fn a_replicated_module_survives_the_crash_of_a_node() {
-    let setup = nodes(3).voters(3).set("cluster.prefer_local", "false");
+    let setup = nodes(3).initial_nodes(3).set("cluster.prefer_local", "false");
     let (mut cluster, book) = witnessed(setup).await;
     cluster.try_apply("[default]\nkind = \"replicated\"\nreplicas = \"every\"").await.unwrap();
     for name in ["kinds", "relay"] {
@@ -616,10 +618,10 @@ async fn first_response(handle: &KindsHandle) -> String {
 
 #[tokio::test]
 async fn failover_waits_for_lease_expiry() {
-    let setup = nodes(3).voters(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s");
+    let setup = nodes(3).initial_nodes(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s");
     let (mut cluster, book) = witnessed(setup).await;
     let leader = cluster.view_at("n1").await.leader;
-    // Crash a follower, because losing the leader takes longer to detect. That case is tested separately.
+    // The crash of the leader is tested separately.
     let mut victims = cluster.node_names();
     victims.retain(|name| *name != leader);
     let victim = victims.remove(0);
@@ -640,7 +642,7 @@ async fn failover_waits_for_lease_expiry() {
 
 #[tokio::test]
 async fn modules_survive_the_crash_of_the_leader() {
-    let setup = nodes(3).voters(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s");
+    let setup = nodes(3).initial_nodes(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s");
     let (mut cluster, book) = witnessed(setup).await;
     let leader = cluster.view_at("n1").await.leader;
     if cluster.host_of("kinds").await != leader {
@@ -695,54 +697,43 @@ async fn single_node_cluster_keeps_placement_after_restart() {
     assert_eq!(module(&after, "kinds").unwrap().pin.as_ref().unwrap().reason, "a test");
 }
 
+/// The older process is alive and holds a lease, but the newer one cannot reach it.
 #[tokio::test]
 #[ignore = "slow"]
-async fn older_node_of_same_name_yields_before_newer_serves() {
-    let (cluster, book) = witnessed(nodes(2).set("cluster.max_call_wait", "20s")).await;
-    cluster.try_apply("[module.kinds]\npin = { node = \"n2\", reason = \"a test\" }").await.unwrap();
-    let pinned = |view: &admin::Cluster| match exclusive_host(view, "kinds")? {
-        (host, _) if host == "n2" => Ok(()),
-        other => Err(format!("{other:?}")),
-    };
-    cluster.wait_until("kinds to be on n2", pinned).await;
-    let stop = Arc::new(std::sync::atomic::AtomicBool::new(false));
-    let stopped = Arc::clone(&stop);
+async fn older_node_of_same_name_yields_before_newer_serves_on_postgres() {
+    let database = Postgres::database().await;
+    let setup = nodes(2).set("store.url", &database.url()).set("cluster.lease_duration", "3s");
+    let (setup, proxy) = behind_proxy(setup.set("cluster.max_call_wait", "20s"), "n2").await;
+    let (cluster, book) = witnessed(setup).await;
+    cluster.apply("[module.kinds]\npin = { node = \"n2\", reason = \"a test\" }").await;
+    assert_eq!(cluster.host_of("kinds").await, "n2");
     let handle = cluster.handle::<KindsHandle>("n2");
     let mut older = JoinSet::new();
     older.spawn(async move {
-        while !stopped.load(std::sync::atomic::Ordering::Relaxed) {
+        loop {
             // Once the old node has been replaced, it cannot route the call anywhere, so errors are expected.
             let _ = tokio::time::timeout(Duration::from_millis(100), handle.unary(ask("older"))).await;
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     });
-    let other = tempfile::tempdir().unwrap();
-    let sources: ConfigSources = cluster.sources("n2").set("node.data_dir", other.path().to_str().unwrap());
-    let newer = witness::app("new n2", &book).start(&sources).await.unwrap();
+    proxy.cut();
+    proxy.hold_responses(0).await;
+    let address = outpost_tests::ports::reserve().to_string();
+    let sources = cluster.sources("n2").set("cluster.listen", &address).set("cluster.advertise", &address);
+    let newer = within("the newer node to start", witness::app("new n2", &book).start(&sources)).await.unwrap();
     let failure = within("the older node to notice", cluster.node("n2").failed()).await;
     assert!(matches!(&failure, NodeFailure::Superseded { node, .. } if node.as_str() == "n2"), "{failure}");
     let response =
         within("the new node to serve", newer.handle::<KindsHandle>().unwrap().unary(ask(""))).await.unwrap();
     assert_eq!(response.metadata().get(SERVED_BY).unwrap(), "new n2");
-    stop.store(true, std::sync::atomic::Ordering::Relaxed);
-    older.join_next().await.unwrap().unwrap();
-    let owners = ["n1", "n2", "new n2"].map(str::to_owned);
-    let began = usize::from(book.admitted_by("n1") == 0);
-    book.one_owner_at_a_time(&owners[began..]).unwrap();
+    older.shutdown().await;
+    book.one_owner_at_a_time(&["n2", "new n2"].map(str::to_owned)).unwrap();
 }
 
-/// This test is slow because a node must be up for ten seconds before it becomes a voter.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn slow_resizing_a_cluster_to_five_and_three_loses_nothing() {
-    let (mut cluster, book) = witnessed(nodes(1).set("health.listen", "127.0.0.1:0")).await;
-    let voters = |count: usize| {
-        move |view: &admin::Cluster| {
-            let voters: BTreeSet<&str> = view.voters.iter().map(|voter| voter.node.as_str()).collect();
-            let up = view.voters.iter().all(|voter| voter.state != "unreachable");
-            (voters.len() == count && up).then_some(()).ok_or_else(|| format!("voters: {voters:?}"))
-        }
-    };
+async fn resizing_a_cluster_to_five_and_three_loses_nothing() {
+    let (mut cluster, book) = witnessed(nodes(1)).await;
     let load = Load::start(&cluster, &["n1".to_owned()]);
     let mut version = 0;
     let mut change = async |cluster: &TestCluster| {
@@ -751,40 +742,18 @@ async fn slow_resizing_a_cluster_to_five_and_three_loses_nothing() {
         assert_eq!(cluster.try_apply(&text).await.unwrap().placement, version, "no change should be lost");
     };
     change(&cluster).await;
-    for (names, count) in [(["n2", "n3"], 3), (["n4", "n5"], 3)] {
-        for name in names {
-            cluster.add(name).await;
-            change(&cluster).await;
-        }
-        // Readiness includes voter promotion, so an orchestrator that waits for the last node also waits for the
-        // voters.
-        let health = cluster.node(names[1]).health_address().unwrap();
-        let ready = async || match probe(health, "/readyz").await {
-            Ok((200, _)) => Ok(()),
-            other => Err(format!("{other:?}")),
-        };
-        until("the last node to be ready", ready).await;
-        // Readiness is based on the log. Gossip may need a few more heartbeats to see every voter as alive.
-        assert_eq!(cluster.view_at(names[1]).await.voters.len(), count);
-        cluster.wait_until("the right number of voters", voters(count)).await;
+    for name in ["n2", "n3", "n4", "n5"] {
+        cluster.add(name).await;
         change(&cluster).await;
     }
     for name in ["n3", "n2"] {
         cluster.stop(name).await;
         change(&cluster).await;
     }
-    // The first node to stop remained a voter. The second had to hand over its vote first in order to preserve the
-    // quorum.
-    let replaced = |view: &admin::Cluster| {
-        voters(3)(view)?;
-        let gone = view.voters.iter().find(|voter| ["n2", "n3"].contains(&voter.node.as_str()));
-        gone.map_or(Ok(()), |voter| Err(format!("{} is still a voter", voter.node)))
-    };
-    cluster.wait_until("the stopped voters to be replaced", replaced).await;
     load.more(100).await;
     assert_once(&load.stop().await, &book);
-    let last = cluster.view_at("n5").await;
-    assert_eq!(last.placement, version);
+    let is_current = |view: &admin::Cluster| (view.placement == version).then_some(()).ok_or_else(String::new);
+    cluster.wait_until_at("n5", "the last change", is_current).await;
     let history = cluster.any_admin().history(HistoryRequest {}).await.unwrap().into_inner().versions;
     assert_eq!(history.len() as u64, version);
 }

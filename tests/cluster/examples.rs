@@ -27,7 +27,7 @@ use tonic::{Code, Status};
 
 /// Starts three nodes that share a database, with a short lease for fast failover.
 async fn ledgers(database: &Postgres) -> TestCluster {
-    let setup = nodes(3).voters(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s");
+    let setup = nodes(3).initial_nodes(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s");
     setup.set("store.url", &database.url()).set("modules.ledger.database", &database.url()).start(ledger::app).await
 }
 

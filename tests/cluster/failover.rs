@@ -8,7 +8,7 @@ use outpost_tests::{
 };
 use tonic::Request;
 
-/// This is the slowest case, because losing an owner that is also the leader requires an election before the failover.
+/// The owner is also the leader, so another node has to take over the scheduler as well.
 #[tokio::test]
 #[ignore = "slow"]
 async fn call_survives_failover_with_default_settings() {

@@ -2,14 +2,13 @@
 
 #![allow(clippy::print_stdout, reason = "these tests print timings")]
 
-use std::{
-    collections::BTreeSet, net::UdpSocket, os::unix::process::ExitStatusExt as _, path::PathBuf, time::Duration,
-};
+use std::{net::UdpSocket, os::unix::process::ExitStatusExt as _, time::Duration};
 
 use outpost_proto::admin::v1::{Cluster, HistoryRequest, ScaleRequest};
 use outpost_testkit::until;
 use outpost_tests::{
     clients::{Call, Load, Service, failures, longest_silence, owners, tell_process, was_not_read},
+    postgres::Postgres,
     processes::{Fleet, START, all_served, module, node, owner, ready_nodes},
     v1::{Ask, Deed, kinds_client::KindsClient},
 };
@@ -25,10 +24,6 @@ const LEASE: Duration = Duration::from_secs(4);
 const SHORT_LEASE: &str = "cluster.lease_duration=4s";
 /// Time allowed for a failover to complete after the lease has expired.
 const FAILOVER: Duration = Duration::from_secs(6);
-const ELECTION: Duration = Duration::from_secs(10);
-/// Time allowed for the voter set to change. It is reviewed every few seconds, and a node must have been ready for 10
-/// seconds to be promoted.
-const NEW_VOTERS: Duration = Duration::from_secs(60);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Starts a client for both services on each of the given nodes. Clients are named after their node and service.
@@ -47,7 +42,7 @@ fn of(calls: &[Call], service: &str) -> Vec<Call> {
 }
 
 async fn leader(fleet: &Fleet, at: usize) -> usize {
-    let view = fleet.until(at, "a leader", ELECTION, |view| !view.leader.is_empty()).await;
+    let view = fleet.until(at, "a leader", START, |view| !view.leader.is_empty()).await;
     fleet.index(&view.leader)
 }
 
@@ -59,10 +54,6 @@ async fn move_kinds_to(fleet: &Fleet, at: usize, to: usize) {
     }
 }
 
-fn voter_ids(view: &Cluster) -> BTreeSet<u64> {
-    view.voters.iter().map(|voter| voter.raft_id).collect()
-}
-
 fn generation(view: &Cluster, name: &str) -> u64 {
     node(view, name).map_or(0, |node| node.generation)
 }
@@ -72,8 +63,7 @@ fn generation(view: &Cluster, name: &str) -> u64 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Victim {
     Leader,
-    Voter,
-    Plain,
+    Follower,
 }
 
 #[tokio::test]
@@ -83,37 +73,28 @@ async fn killed_leader_is_replaced_and_rejoins() {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
-async fn killed_voter_is_replaced_and_rejoins() {
-    survive(Victim::Voter).await;
-}
-
-#[tokio::test]
-async fn killed_non_voter_is_replaced_and_rejoins() {
-    survive(Victim::Plain).await;
+async fn killed_follower_is_replaced_and_rejoins() {
+    survive(Victim::Follower).await;
 }
 
 async fn survive(who: Victim) {
-    let mut fleet = Fleet::started(FLEET, 4, &[SHORT_LEASE, "cluster.max_voters=3"]).await;
+    let mut fleet = Fleet::started(FLEET, 3, &[SHORT_LEASE]).await;
     let leads = leader(&fleet, 0).await;
     let (lost, at) = match who {
         Victim::Leader => (leads, (leads + 1) % 3),
-        Victim::Voter => ((leads + 1) % 3, leads),
-        Victim::Plain => (3, leads),
+        Victim::Follower => ((leads + 1) % 3, leads),
     };
     let name = fleet.node(lost).name.clone();
     move_kinds_to(&fleet, at, lost).await;
-    let before = fleet.settled(at, 4, START).await;
+    let before = fleet.settled(at, 3, START).await;
     let lost_pid = fleet.node(lost).pid();
-    let raft_id = fleet.node(lost).raft_id();
-    assert_eq!(voter_ids(&before).contains(&raft_id), who != Victim::Plain, "{before:?}");
 
-    let others: Vec<usize> = (0..4).filter(|index| *index != lost).collect();
+    let others: Vec<usize> = (0..3).filter(|index| *index != lost).collect();
     let load = load(&fleet, &others, LEASE + FAILOVER);
     load.more(50).await;
     fleet.kill(lost).await;
     let killed = Instant::now();
-    fleet.until(at, "a new leader", ELECTION, |view| !view.leader.is_empty() && view.leader != name).await;
+    fleet.until(at, "a new leader", LEASE + FAILOVER, |view| !view.leader.is_empty() && view.leader != name).await;
     println!("{who:?}: a leader after {:?}", killed.elapsed());
     let limit = (LEASE + FAILOVER).saturating_sub(killed.elapsed());
     fleet
@@ -131,30 +112,11 @@ async fn survive(who: Victim) {
     let owners = owners(&of(&calls, "kinds"));
     assert!(owners.len() == 2 && owners[0] == lost_pid, "expected {lost_pid} and one successor, got {owners:?}");
 
-    // With its data directory intact, the node rejoins under the same identity.
     fleet.start(lost);
-    let back = fleet.settled(at, 4, START).await;
-    assert_eq!(fleet.node(lost).raft_id(), raft_id);
-    assert_eq!(voter_ids(&back), voter_ids(&before), "{:?}", back.voters);
+    let back = fleet.settled(at, 3, START).await;
     assert!(generation(&back, &name) > generation(&before, &name));
-    let own = fleet.settled(lost, 4, START).await;
-    assert_eq!((own.id, own.seen_by), (before.id.clone(), name.clone()));
-
-    // Without its data directory, the node joins as a new member.
-    fleet.kill(lost).await;
-    fleet.wipe(lost);
-    fleet.start(lost);
-    fleet.settled(lost, 4, START).await;
-    assert_ne!(fleet.node(lost).raft_id(), raft_id);
-    let began = Instant::now();
-    let settled = fleet
-        .until(at, "three voters without the old ID", NEW_VOTERS, |view| {
-            view.voters.len() == 3 && !voter_ids(view).contains(&raft_id)
-        })
-        .await;
-    println!("{who:?}: old voter removed after {:?}", began.elapsed());
-    assert_eq!(settled.id, before.id);
-    fleet.assert_one_leader_per_term();
+    let own = fleet.settled(lost, 3, START).await;
+    assert_eq!((own.id, own.seen_by), (before.id, name));
 }
 
 #[tokio::test]
@@ -180,7 +142,6 @@ async fn cluster_keeps_its_placement_after_all_nodes_are_killed() {
     for index in 0..3 {
         let after = fleet.settled(index, 3, Duration::from_secs(30).saturating_sub(killed.elapsed())).await;
         assert_eq!((&after.id, after.placement), (&before.id, placement));
-        assert_eq!(voter_ids(&after), voter_ids(&before));
         assert_eq!(module(&after, "everywhere").map(|module| module.hosts.len()), Some(2));
         assert_eq!(fleet.admin(index).history(HistoryRequest {}).await.unwrap().into_inner(), history);
     }
@@ -191,7 +152,6 @@ async fn cluster_keeps_its_placement_after_all_nodes_are_killed() {
         load.finish().await
     };
     assert_eq!(failures(&calls), [""; 0]);
-    fleet.assert_one_leader_per_term();
 }
 
 // Pauses
@@ -235,7 +195,7 @@ async fn frozen(leads: bool) {
         load.add(&format!("{name} {number} kinds"), channel, Service::Kinds, Duration::from_secs(60));
     }
     fleet
-        .until(at, "kinds served elsewhere", ELECTION + LEASE + FAILOVER, |view| {
+        .until(at, "kinds served elsewhere", LEASE + FAILOVER, |view| {
             owner(view, "kinds").is_some_and(|owner| owner != name)
         })
         .await;
@@ -246,15 +206,17 @@ async fn frozen(leads: bool) {
     fleet.settled(lost, 3, START).await;
     // The resumed node should forward calls to the new owner.
     load.more(50).await;
-    calls.extend(load.finish().await);
+    let later = load.finish().await;
+    for node in others.iter().map(|other| fleet.node(*other)) {
+        let silence = longest_silence(&later, &format!("{} everywhere", node.name));
+        assert!(silence < SECOND, "{silence:?}: {:#?}", failures(&of(&later, "everywhere")));
+        assert!(!node.log().contains("lease expired"), "{} lost its lease although it was healthy", node.name);
+    }
+    calls.extend(later);
 
     let kinds = of(&calls, "kinds");
     let owners = owners(&kinds);
     assert!(owners.len() == 2 && owners[0] == fleet.node(lost).pid(), "expected two consecutive owners: {owners:?}");
-    let silence =
-        others.iter().map(|other| longest_silence(&calls, &format!("{} everywhere", fleet.node(*other).name)));
-    assert!(silence.max() < Some(SECOND), "{:#?}", failures(&of(&calls, "everywhere")));
-    fleet.assert_one_leader_per_term();
 }
 
 /// Here the process is frozen while busy, so calls that it has already read are queued ahead of the task that detects
@@ -276,7 +238,7 @@ async fn owner_frozen_under_load_serves_no_later_calls() {
     fleet.freeze(lost);
     let frozen = Instant::now();
     fleet
-        .until(at, "kinds served elsewhere", ELECTION + LEASE + FAILOVER, |view| {
+        .until(at, "kinds served elsewhere", LEASE + FAILOVER, |view| {
             owner(view, "kinds").is_some_and(|owner| owner != name)
         })
         .await;
@@ -294,7 +256,7 @@ async fn owner_frozen_under_load_serves_no_later_calls() {
 async fn node_with_all_threads_blocked_aborts_to_be_replaced() {
     let mut fleet =
         Fleet::started(FLEET, 3, &[SHORT_LEASE, "node.worker_threads=1", "supervision.stuck_threshold=2s"]).await;
-    let view = fleet.until(0, "three voters", NEW_VOTERS, |view| view.voters.len() == 3).await;
+    let view = fleet.settled(0, 3, START).await;
     let stuck = fleet.index(owner(&view, "kinds").expect("`kinds` should have an owner"));
     let mut client = KindsClient::new(fleet.node(stuck).channel());
     let mut calls = JoinSet::new();
@@ -312,7 +274,7 @@ async fn node_with_all_threads_blocked_aborts_to_be_replaced() {
 #[ignore = "slow"]
 async fn node_with_stuck_module_exits_with_6() {
     let mut fleet = Fleet::started(FLEET, 3, &["node.worker_threads=2", "supervision.stuck_threshold=2s"]).await;
-    let view = fleet.until(0, "three voters", NEW_VOTERS, |view| view.voters.len() == 3).await;
+    let view = fleet.settled(0, 3, START).await;
     let stuck = fleet.index(owner(&view, "kinds").expect("`kinds` should have an owner"));
     let mut client = KindsClient::new(fleet.node(stuck).channel());
     let _call =
@@ -322,133 +284,44 @@ async fn node_with_stuck_module_exits_with_6() {
     KindsClient::new(fleet.node((stuck + 1) % 3).channel()).unary(Ask::default()).await.unwrap();
 }
 
-// Conflicting names, directories and ports
+// Conflicting names and ports
 
 #[tokio::test]
-async fn older_process_with_same_node_name_exits() {
-    let mut fleet = Fleet::of(FLEET, 4, &[SHORT_LEASE]);
-    fleet.node_mut(3).name = "node-2".to_owned();
-    for index in 0..3 {
+async fn second_process_with_the_same_name_does_not_start() {
+    let mut fleet = Fleet::of(FLEET, 2, &[]);
+    fleet.start(0);
+    let before = fleet.settled(0, 1, START).await;
+    fleet.node_mut(1).settings.push("node.name=node-1".to_owned());
+    fleet.start(1);
+    let status = fleet.ended(1, START).await;
+    assert_eq!(status.code(), Some(3), "{}", fleet.node(1).log());
+    let line = fleet.logs(1, "is already running", SECOND).await;
+    assert!(line.contains("`node-1`") && line.contains("`node.name`"), "{line}");
+    assert_eq!(generation(&fleet.settled(0, 1, SECOND).await, "node-1"), generation(&before, "node-1"));
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn frozen_process_exits_once_another_has_taken_its_name_on_postgres() {
+    let database = Postgres::database().await;
+    let mut fleet = Fleet::of(FLEET, 3, &[SHORT_LEASE, &format!("store.url={}", database.url())]);
+    fleet.node_mut(2).name = "node-2".to_owned();
+    for index in 0..2 {
         fleet.start(index);
     }
-    let before = fleet.settled(0, 3, START).await;
-    fleet.start(3);
+    let before = fleet.settled(0, 2, START).await;
+    fleet.freeze(1);
+    fleet.start(2);
+    let after = fleet.settled(2, 2, START).await;
+    assert_eq!((&after.id, after.seen_by.as_str()), (&before.id, "node-2"));
+    assert!(generation(&after, "node-2") > generation(&before, "node-2"));
+
+    fleet.thaw(1);
     let status = fleet.ended(1, START).await;
     assert_eq!(status.code(), Some(4), "{}", fleet.node(1).log());
     let line = fleet.logs(1, "another process has started as node `node-2`", SECOND).await;
     assert!(line.contains("node.name") && line.contains("ERROR"), "{line}");
-    let after = fleet.settled(3, 3, START).await;
-    assert_eq!((&after.id, after.seen_by.as_str()), (&before.id, "node-2"));
-    assert!(generation(&after, "node-2") > generation(&before, "node-2"));
-    fleet.assert_one_leader_per_term();
-}
-
-/// The seed node never comes back, so the remaining nodes have to use the peer addresses they saved earlier.
-#[tokio::test]
-#[ignore = "slow"]
-async fn majority_restarts_without_its_seed_after_power_failure() {
-    let mut fleet = Fleet::of(FLEET, 3, &[SHORT_LEASE]);
-    let seed = format!("cluster.seeds=[\"{}\"]", fleet.node(0).cluster);
-    for index in 0..3 {
-        fleet.node_mut(index).settings.push(seed.clone());
-    }
-    fleet.start_all().await;
-    for index in 1..3 {
-        let known = fleet.node(index).data_dir.join("members.json");
-        until("the peer addresses to be saved", async || {
-            let text = std::fs::read_to_string(&known).unwrap_or_default();
-            if text.matches("node-").count() == 2 { Ok(()) } else { Err(text) }
-        })
-        .await;
-    }
-    for index in 0..3 {
-        fleet.kill(index).await;
-    }
-    fleet.start(1);
-    fleet.start(2);
-    fleet.settled(1, 2, START).await;
-}
-
-/// The only voter loses its log and creates a new cluster. The remaining nodes hold no state, so they join it.
-#[tokio::test]
-#[ignore = "slow"]
-async fn nodes_join_new_cluster_of_sole_voter_without_disk() {
-    only_voter_forgets(false).await;
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn nodes_join_new_cluster_of_sole_voter_with_wiped_disk() {
-    only_voter_forgets(true).await;
-}
-
-/// Restarts the only voter without its log. If `disk` is set, the voter has a data directory and uses the other nodes
-/// as seeds.
-async fn only_voter_forgets(disk: bool) {
-    let voters = if disk { r#"cluster.initial_voters=["node-1"]"# } else { "cluster.initial_voters=[]" };
-    let mut fleet = Fleet::of(FLEET, 3, &[SHORT_LEASE, voters, "cluster.max_voters=1"]);
-    let seed = format!("cluster.seeds=[\"{}\"]", fleet.node(0).cluster);
-    if !disk {
-        fleet.node_mut(0).data_dir = PathBuf::new();
-        fleet.node_mut(0).settings.push("cluster.seeds=[]".to_owned());
-    }
-    for index in 1..3 {
-        fleet.node_mut(index).settings.push(seed.clone());
-    }
-    fleet.start_all().await;
-    let before = fleet.settled(1, 3, START).await;
-    fleet.kill(0).await;
-    if disk {
-        fleet.wipe(0);
-    }
-    fleet.start(0);
-    // The other nodes wait a minute before declaring the old voter lost.
-    fleet.logs(1, "majority of the voters (node-1) restarted without their data", START * 4).await;
-    for index in 0..3 {
-        let after = fleet.settled(index, 3, START * 2).await;
-        assert_ne!(after.id, before.id);
-    }
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn copied_data_directory_is_refused_and_original_serves() {
-    for name in ["node-1", "node-2"] {
-        let mut fleet = Fleet::of(FLEET, 2, &[SHORT_LEASE]);
-        fleet.node_mut(1).name = name.to_owned();
-        fleet.start(0);
-        let before = fleet.settled(0, 1, START).await;
-        fleet.kill(0).await;
-        let original = fleet.node(0).data_dir.clone();
-        let copy = fleet.node(1).data_dir.clone();
-        let copied = std::process::Command::new("cp").arg("-r").args([original, copy]).status().unwrap();
-        assert!(copied.success());
-        fleet.start(0);
-        let original = fleet.settled(0, 1, START).await.nodes.remove(0);
-        fleet.start(1);
-        let status = fleet.ended(1, START).await;
-        assert!(!status.success(), "{}", fleet.node(1).log());
-        fleet.logs(1, &format!("data directory of node `{name}` is a copy"), SECOND).await;
-        // Rename the copy so that the fleet does not mistake it for a restart of the original.
-        fleet.node_mut(1).name = "copy".to_owned();
-        let after = fleet.settled(0, 1, SECOND).await;
-        assert_eq!((after.id, &after.nodes[0].address), (before.id, &original.address));
-    }
-}
-
-#[tokio::test]
-async fn a_second_process_on_one_data_directory_does_not_start() {
-    let mut fleet = Fleet::of(FLEET, 2, &[]);
-    fleet.start(0);
-    fleet.settled(0, 1, START).await;
-    let data_dir = fleet.node(0).data_dir.clone();
-    fleet.node_mut(1).data_dir.clone_from(&data_dir);
-    fleet.start(1);
-    let status = fleet.ended(1, START).await;
-    assert_eq!(status.code(), Some(3), "{}", fleet.node(1).log());
-    let line = fleet.logs(1, "is in use by another process", SECOND).await;
-    assert!(line.contains(&data_dir.display().to_string()) && line.contains("`node.data_dir`"), "{line}");
-    fleet.settled(0, 1, SECOND).await;
+    assert_eq!(generation(&fleet.settled(0, 2, START).await, "node-2"), generation(&after, "node-2"));
 }
 
 #[tokio::test]
@@ -461,16 +334,6 @@ async fn taken_gossip_port_is_reported() {
     assert_eq!(status.code(), Some(3), "{}", fleet.node(0).log());
     let line = fleet.logs(0, "failed to bind gossip UDP socket", SECOND).await;
     assert!(line.contains(&address.to_string()) && line.contains("`cluster.listen`"), "{line}");
-}
-
-#[tokio::test]
-async fn node_reports_missing_seeds_and_joins_once_they_start() {
-    let mut fleet = Fleet::of(FLEET, 2, &[]);
-    fleet.start(1);
-    let line = fleet.logs(1, "still waiting to join the cluster", START).await;
-    assert!(line.contains("waiting for a cluster to join") && line.contains("0 nodes responded"), "{line}");
-    fleet.start(0);
-    fleet.settled(1, 2, START).await;
 }
 
 // Graceful shutdown
@@ -519,7 +382,6 @@ async fn terminated_node_fails_no_call() {
         fleet.start(goes);
         fleet.settled(at, 3, START).await;
     }
-    fleet.assert_one_leader_per_term();
 }
 
 // Network failures
@@ -534,6 +396,9 @@ mod networks {
     };
 
     use super::*;
+
+    /// Time allowed for the nodes to detect a partition.
+    const DETECTION: Duration = Duration::from_secs(6);
 
     #[tokio::test]
     #[ignore = "slow"]
@@ -552,7 +417,7 @@ mod networks {
         let cut = Instant::now();
         let name = fleet.node(lost).name.clone();
         fleet
-            .until(at, "the majority to serve every module", ELECTION + LEASE + FAILOVER, |view| {
+            .until(at, "the majority to serve every module", DETECTION + LEASE + FAILOVER, |view| {
                 ["kinds", "relay"].iter().all(|module| owner(view, module).is_some_and(|owner| owner != name))
             })
             .await;
@@ -562,7 +427,7 @@ mod networks {
         let kinds = of(&calls, "kinds");
         let by_it = kinds.iter().filter(|call| matches!(call.response, Ok((responded, _)) if responded == pid));
         let last = by_it.map(|call| call.ended).max().expect("the isolated node should have served calls");
-        assert!(last < cut + LEASE, "the minority responded {:?} after the partition", last - cut);
+        assert!(last < cut + DETECTION + LEASE, "the minority responded {:?} after the partition", last - cut);
         println!("the minority served until {:?} after the partition", last.saturating_duration_since(cut));
         let owners = owners(&kinds);
         assert!(owners.len() == 2 && owners[0] == pid, "expected two consecutive owners: {owners:?}");
@@ -573,32 +438,29 @@ mod networks {
 
         network.heal();
         let healed = Instant::now();
-        agree(&fleet, ELECTION).await;
+        agree(&fleet, START).await;
         println!("converged {:?} after the partition healed", healed.elapsed());
-        fleet.assert_one_leader_per_term();
     }
 
     #[tokio::test]
     #[ignore = "slow"]
-    async fn calls_and_moves_continue_without_gossip() {
+    async fn calls_continue_without_gossip() {
         let network = Network::of(3);
         let mut fleet = network.fleet(FLEET, &[SHORT_LEASE]);
         fleet.start_all().await;
-        let load = load(&fleet, &[0, 1, 2], Duration::from_secs(5));
+        let leads = leader(&fleet, 0).await;
+        move_kinds_to(&fleet, leads, (leads + 1) % 3).await;
+        let load = load(&fleet, &[0, 1, 2], LEASE + FAILOVER);
         load.more(50).await;
         network.mute_gossip();
-        for round in 0..4 {
-            // Keep going until well after every node has marked its peers as dead.
-            sleep(Duration::from_secs(5)).await;
-            let to = round % 3;
-            let took = fleet.move_module(to, "kinds", to).await;
-            println!("a move without gossip took {took:?}");
+        sleep(DETECTION + LEASE).await;
+        load.more(50).await;
+        for node in fleet.nodes() {
+            assert!(!node.log().contains("lease expired"), "{} lost its lease", node.name);
         }
-        let calls = load.finish().await;
-        assert_eq!(failures(&calls), [""; 0]);
         network.heal();
         agree(&fleet, START).await;
-        fleet.assert_one_leader_per_term();
+        assert_eq!(failures(&load.finish().await), [""; 0]);
     }
 
     /// A module is replicated on two nodes and called from the third. One replica then stops accepting TCP connections.
@@ -635,11 +497,7 @@ mod networks {
         let cut = Instant::now();
         sleep(SECOND * 7).await;
         let view = fleet.until(caller, "the cluster status", SECOND, |_| true).await;
-        assert_eq!(
-            node(&view, &name).map(|node| node.state.as_str()),
-            Some("no-lease"),
-            "gossip should see it as alive"
-        );
+        assert_ne!(node(&view, &name).unwrap().state, "dead", "gossip should see it as alive");
         let calls = load.finish().await;
         let lost: Vec<Call> = calls.iter().filter(|call| call.response.is_err()).cloned().collect();
         let last = lost.iter().map(|call| call.sent.saturating_duration_since(cut)).max().unwrap_or_default();
@@ -651,7 +509,6 @@ mod networks {
         let late: Vec<Duration> = late.map(|call| call.sent.saturating_duration_since(cut)).collect();
         println!("{} calls were delayed, sent {late:.1?} after the partition", late.len());
         assert!(late.len() < 5, "{late:?}");
-        fleet.assert_one_leader_per_term();
     }
 
     /// The labels make each node's gossip state larger than one packet.
@@ -712,8 +569,7 @@ mod networks {
     async fn agree(fleet: &Fleet, limit: Duration) {
         let began = Instant::now();
         let left = || limit.saturating_sub(began.elapsed());
-        // A reconnected node learns the leader from a heartbeat before it receives the entries that it missed, so wait
-        // for the log to catch up as well.
+        // A reconnected node can look settled before it has applied the entries that it missed.
         let mut newest = 0;
         for index in 0..fleet.nodes().len() {
             newest = newest.max(fleet.until(index, "the cluster status", left(), |_| true).await.index);
@@ -724,7 +580,7 @@ mod networks {
             views.push(fleet.settled(index, fleet.nodes().len(), left()).await);
         }
         for view in &views {
-            assert_eq!((&view.leader, view.term, &view.id), (&views[0].leader, views[0].term, &views[0].id));
+            assert_eq!((&view.leader, &view.id), (&views[0].leader, &views[0].id));
             assert_eq!(ready_nodes(view), ready_nodes(&views[0]));
             for name in ["kinds", "relay"] {
                 assert_eq!(owner(view, name), owner(&views[0], name), "{name}");
@@ -788,7 +644,6 @@ mod rolling_restart {
         }
         assert_eq!(failures(&calls), Vec::<String>::new());
         println!("{} calls, 0 failed", calls.len());
-        fleet.assert_one_leader_per_term();
     }
 
     #[tokio::test]
@@ -808,6 +663,5 @@ mod rolling_restart {
         calls.extend(load.finish().await);
         assert_eq!(failures(&calls), Vec::<String>::new());
         println!("{} calls, 0 failed", calls.len());
-        fleet.assert_one_leader_per_term();
     }
 }

@@ -29,7 +29,6 @@ use tonic::{Code, transport::Channel};
 const PROGRAM: &str = env!("CARGO_BIN_EXE_node");
 const MIB: u64 = 1 << 20;
 const SECOND: Duration = Duration::from_secs(1);
-const ELECTION: Duration = Duration::from_secs(10);
 /// A short lease, because it determines how long these tests take. The default is 8 s.
 const LEASE: Duration = Duration::from_secs(2);
 const SHORT_LEASE: &str = "cluster.lease_duration=2s";
@@ -160,7 +159,6 @@ impl Scenario {
             println!("{:?}: {registers} registers are linearizable", self.class);
         }
         println!("{:?}: {stats}; {:?}", self.class, history.reasons());
-        self.fleet.assert_one_leader_per_term();
         stats
     }
 }
@@ -464,9 +462,9 @@ async fn owner_crashes(mut scenario: Scenario, lease: Duration, kills: usize) {
     let mut all = Vec::new();
     for round in 0..kills {
         let Roles { leader, source, target } = scenario.roles().await;
-        // In every third round the owner is also the leader, so the failover has to wait for an election.
-        let (dies, limit) = if round % 3 == 2 { (leader, lease + ELECTION) } else { (source, lease + FAILOVER) };
-        let limit = limit.min(MAX_FAILOVER);
+        // In every third round the owner is also the leader.
+        let dies = if round % 3 == 2 { leader } else { source };
+        let limit = (lease + FAILOVER).min(MAX_FAILOVER);
         if dies == leader {
             scenario.fleet.move_module(source, "store", leader).await;
         }
@@ -539,7 +537,7 @@ async fn frozen(settings: &[&str], lease: Duration) {
     }
     scenario.fleet.freeze(source);
     let froze = Instant::now();
-    let (_, after) = scenario.home(leader, lease + FAILOVER + ELECTION, |owner| owner != name).await;
+    let (_, after) = scenario.home(leader, lease + FAILOVER, |owner| owner != name).await;
     println!("failed over after {:?}", froze.elapsed());
     assert!(froze.elapsed() >= lease * 5 / 8, "failed over before the lease could have expired");
     callers.more(200, LIMIT).await;

@@ -3,13 +3,11 @@
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod cluster;
-mod diskless;
-mod dns;
+mod deployments;
 mod examples;
 mod failover;
 mod faults;
 mod faults_state;
-mod majority;
 mod process;
 mod readiness;
 mod rollouts;

@@ -12,7 +12,7 @@ use outpost_tests::{
     scrape::probe,
 };
 
-use crate::status::{UNREACHABLE_STORE, durable, idle, no_problem, only_problem};
+use crate::status::{durable, idle, no_problem, only_problem};
 
 fn probed(count: usize) -> Setup {
     nodes(count).set("health.listen", "127.0.0.1:0")
@@ -39,36 +39,19 @@ fn ledger(is_broken: Arc<AtomicBool>) -> App {
 }
 
 #[tokio::test]
-async fn node_with_a_wrong_store_is_not_ready() {
-    let setup = probed(1).set_on("wrong", "store.url", UNREACHABLE_STORE);
-    let mut cluster = setup.set_on("other", "store.url", "sqlite:{dir}/other.db").start(durable).await;
-    no_problem(&cluster).await;
-    for (node, problem) in [("wrong", "failed to connect to the store"), ("other", "durable modules cannot run")] {
-        cluster.add(node).await;
-        let is_unready = |view: &outpost_proto::admin::v1::Cluster| match view.nodes.iter().find(|it| it.name == node) {
-            Some(seen) if seen.state == "unready" => Ok(()),
-            seen => Err(format!("{seen:?}")),
-        };
-        cluster.wait_until_at("n1", "an unready node", is_unready).await;
-        responds(&cluster, node, "this node cannot use the cluster's store").await;
-        only_problem(&cluster, "n1", &format!("on {node}, {problem}")).await;
-        cluster.stop(node).await;
-    }
-}
-
-#[tokio::test]
 #[ignore = "slow"]
 async fn store_outage_holds_back_only_a_starting_node() {
     let mut cluster = probed(2).set("store.timeout", "300ms").start(durable).await;
     responds(&cluster, "n2", "ok").await;
     cluster.store().fail();
     only_problem(&cluster, "n1", "is unreachable").await;
-    cluster.add("n3").await;
-    responds(&cluster, "n3", "this node cannot use the cluster's store").await;
+    cluster.set("node.start_timeout", "3s");
+    cluster.try_add("n3").await.expect_err("the node should not start without its store");
     for node in ["n1", "n2"] {
-        responds(&cluster, node, "ok").await;
+        assert_eq!(probe(cluster.node(node).health_address().unwrap(), "/readyz").await.unwrap().0, 200);
     }
     cluster.store().heal();
+    cluster.restart("n3").await;
     responds(&cluster, "n3", "ok").await;
 }
 
@@ -90,30 +73,21 @@ async fn node_is_not_ready_until_it_can_start_a_module_that_it_does_not_host() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn nodes_get_ready_if_none_reaches_the_store_or_starts_the_module() {
+async fn nodes_get_ready_if_none_can_start_the_module() {
     let is_broken = Arc::new(AtomicBool::new(true));
-    let (storeless, broken) = tokio::join!(
-        probed(3).set("store.url", UNREACHABLE_STORE).start(durable),
-        // A single node fails to start if a factory fails, so leave the module out on the first node.
-        probed(3).voters(1).start_each(move |node| if node == "n1" { idle() } else { ledger(Arc::clone(&is_broken)) }),
-    );
+    // A single node fails to start if a factory fails, so leave the module out on the first node.
+    let program = move |node: &str| if node == "n1" { idle() } else { ledger(Arc::clone(&is_broken)) };
+    let cluster = probed(3).initial_nodes(1).start_each(program).await;
     for node in ["n1", "n2", "n3"] {
-        responds(&storeless, node, "ok").await;
-        responds(&broken, node, "ok").await;
+        responds(&cluster, node, "ok").await;
     }
-}
-
-#[tokio::test]
-async fn nodes_without_a_shared_store_get_ready() {
-    let cluster = probed(2).unset("store.url").start(durable).await;
-    responds(&cluster, "n2", "ok").await;
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn failover_of_a_module_does_not_excuse_a_node_that_cannot_start_it() {
     let program = |node: &str| ledger(Arc::new(AtomicBool::new(node == "n3")));
-    let mut cluster = probed(2).voters(1).set("cluster.lease_duration", "8s").start_each(program).await;
+    let mut cluster = probed(2).initial_nodes(1).set("cluster.lease_duration", "8s").start_each(program).await;
     cluster.move_module("ledger", "n2").await;
     cluster.add("n3").await;
     only_problem(&cluster, "n1", "ledger: on n3, the node is not ready").await;

@@ -163,8 +163,7 @@ async fn upgrade_that_could_not_be_rolled_back_is_refused() {
             .state(StateClass::Durable)
             .versions(Versions::<Vec<Line>>::since(1).then(|lines| lines)),
     };
-    let setup = nodes(1).set("store.url", "sqlite:{dir}/store.db");
-    let mut cluster = start(setup, || counter::<Vec<Line>>().state(StateClass::Durable), next).await;
+    let mut cluster = start(nodes(1), || counter::<Vec<Line>>().state(StateClass::Durable), next).await;
     for (node, change) in [("listed", "field `state[].note`"), ("versioned", "version changed from 1 to 2")] {
         let refusal = refusal_of(&mut cluster, node).await;
         assert!(refusal.contains("cannot be rolled back to version n1") && refusal.contains(change), "{refusal}");
@@ -265,7 +264,7 @@ async fn shard_whose_owner_is_down_goes_to_a_node_that_can_read_it() {
         "changed" => App::new("shop", "2").add(counter::<String>().state(StateClass::Durable)),
         _ => App::new("shop", "1").add(keyed::counter(&rig, |it| it).state(StateClass::Durable)),
     };
-    let setup = nodes(3).set("store.url", "sqlite:{dir}/store.db").set("health.listen", "127.0.0.1:0");
+    let setup = nodes(3).set("health.listen", "127.0.0.1:0");
     let mut cluster = setup.set("cluster.lease_duration", "5s").start_each(app).await;
     cluster.move_module("counter", "n3").await;
     cluster.kill("n3");
@@ -290,7 +289,7 @@ async fn type_change_is_detected_in_evicted_entities() {
     fn sleepy() -> Module {
         keyed::counter(&Arc::default(), |it| it.idle_timeout(Duration::from_millis(1))).state(StateClass::Durable)
     }
-    let mut cluster = with_an_entity(nodes(1).set("store.url", "sqlite:{dir}/store.db"), sleepy, next).await;
+    let mut cluster = with_an_entity(nodes(1), sleepy, next).await;
     until("the entity to be evicted", async || {
         let top = cluster.any_admin().top(TopRequest { module: "counter".to_owned(), window_ms: 1 }).await.unwrap();
         top.get_ref().shards.iter().all(|shard| shard.entities == 0).then_some(()).ok_or(format!("{top:?}"))
@@ -308,7 +307,7 @@ async fn partly_durable(setup: Setup, is_durable: impl Fn(&str) -> bool + Send +
         let counter = keyed::counter(&Arc::default(), |it| it);
         App::new("shop", "1").add(if is_durable(node) { counter.state(StateClass::Durable) } else { counter })
     };
-    setup.set("store.url", "sqlite:{dir}/store.db").start_each(app).await
+    setup.start_each(app).await
 }
 
 /// Adds 7 to Ada's counter and returns the previous value.
@@ -319,7 +318,7 @@ async fn add_seven(cluster: &TestCluster, node: &str) -> Result<i64, Status> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn state_that_has_reached_the_store_waits_for_a_durable_version() {
-    let setup = nodes(1).set("cluster.max_voters", "1").set_on("n1", "cluster.max_call_wait", "200ms");
+    let setup = nodes(1).set_on("n1", "cluster.max_call_wait", "200ms");
     // Shutdown waits up to half of this timeout for another node to take over the module.
     let setup = setup.set_on("durable", "node.stop_timeout", "2s");
     let mut cluster = partly_durable(setup, |node| node == "durable").await;

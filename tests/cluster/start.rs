@@ -41,6 +41,8 @@ use tonic_health::pb::{
     health_server::{Health, HealthServer},
 };
 
+use crate::status::UNREACHABLE_STORE;
+
 /// A service that responds with a fixed text and counts its calls.
 #[derive(Debug, Clone, Default)]
 struct Responder {
@@ -545,11 +547,10 @@ fn assert_contains_all(text: &str, parts: &[&str]) {
 // Addresses
 
 #[tokio::test]
-async fn node_that_finds_no_cluster_gives_up_after_the_bootstrap_timeout() {
-    let seeds = format!("[\"{}\"]", ports::reserve());
-    let sources = ConfigSources::on_free_ports().set("cluster.seeds", &seeds).set("cluster.bootstrap_timeout", "200ms");
+async fn node_that_cannot_reach_its_store_gives_up_after_the_start_timeout() {
+    let sources = flag("store.url", UNREACHABLE_STORE).set("node.start_timeout", "500ms");
     let error = start_error_with(program(), sources).await.to_string();
-    assert!(error.contains("found no cluster within 200ms (`cluster.bootstrap_timeout`)"), "{error}");
+    assert_contains_all(&error, &["127.0.0.1:1", "Connection refused"]);
 }
 
 #[tokio::test]
@@ -717,11 +718,10 @@ async fn handles_of_a_stopped_node_report_unavailable() {
 async fn health_probes_report_liveness_and_readiness() {
     let at = ports::reserve();
     let waiting = ConfigSources::on_free_ports().set("health.listen", &at.to_string());
-    // The other two voters never start, so the node cannot join.
-    let waiting = waiting.set("cluster.initial_voters", "[\"node-1\", \"node-2\", \"node-3\"]");
+    let waiting = waiting.set("store.url", UNREACHABLE_STORE);
     let node = app(ScriptedService::default());
     tokio::select! {
-        started = node.start(&waiting) => panic!("startup should block without a quorum: {started:?}"),
+        started = node.start(&waiting) => panic!("startup should block without a store: {started:?}"),
         () = async {
             let alive = async || match probe(at, "/livez").await {
                 Ok((200, _)) => Ok(()),

@@ -392,7 +392,7 @@ async fn moving_module_admits_calls_its_running_call_awaits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn drained_node_gives_up_all_modules_and_no_call_fails() {
-    let cluster = nodes(3).voters(3).start_each(store::app::<Whole>).await;
+    let cluster = nodes(3).initial_nodes(3).start_each(store::app::<Whole>).await;
     let home = cluster.host_of("store").await;
     let writers = Writers::start(&cluster, &cluster.node_names());
     writers.more(50).await;
@@ -427,7 +427,7 @@ async fn drained_node_gives_up_all_modules_and_no_call_fails() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rolling_restart_fails_no_call() {
-    let mut cluster = nodes(3).voters(3).start_each(store::app::<PreCopied>).await;
+    let mut cluster = nodes(3).initial_nodes(3).start_each(store::app::<PreCopied>).await;
     cluster.host_of("store").await;
     let ready = |cluster: &TestCluster, but: &str| -> Vec<SocketAddr> {
         let names = cluster.node_names().into_iter().filter(|name| name != but);
@@ -450,7 +450,6 @@ async fn rolling_restart_fails_no_call() {
         assert_eq!((stopped.calls_cancelled, stopped.tasks_aborted), (0, 0), "{going}");
         writers.more(50).await;
         cluster.restart(going).await;
-        assert_eq!(cluster.view_at(going).await.voters.len(), 3, "{going} should be a voter once it is ready");
         cluster.host_of("store").await;
         service.leads_to(ready(&cluster, ""));
         written.push(writers.stop().await);
@@ -464,7 +463,7 @@ async fn rolling_restart_fails_no_call() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn source_keeps_serving_when_move_target_dies() {
-    let mut cluster = nodes(3).voters(3).start_each(store::app::<Whole>).await;
+    let mut cluster = nodes(3).initial_nodes(3).start_each(store::app::<Whole>).await;
     let home = cluster.host_of("store").await;
     let handle: StoreHandle = cluster.handle(&home);
     handle.fill(FillRequest { bytes: 256 << 20 }).await.unwrap();
@@ -533,7 +532,7 @@ async fn operator_can_abort_a_move() {
 
 /// Returns a three-node setup with a short lease for fast failover.
 fn quick() -> outpost_tests::cluster::Setup {
-    nodes(3).voters(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s")
+    nodes(3).initial_nodes(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s")
 }
 
 /// Waits until a node other than `from` serves the list, and returns it. Errors are retried, because calls that were in

@@ -7,7 +7,7 @@ use outpost_proto::admin::v1::Cluster;
 use outpost_testkit::nodes;
 use outpost_tests::{
     closures::ClosureEntities,
-    cluster::{TestCluster, module},
+    cluster::TestCluster,
     keyed::{
         CounterControls, Unserved, counter,
         v1::{CounterHandle, Step, counter_server::CounterServer},
@@ -48,23 +48,6 @@ pub(crate) async fn no_problem(cluster: &TestCluster) {
     cluster.wait_until("no problem", look).await;
 }
 
-#[tokio::test]
-async fn wrong_store_is_one_line() {
-    let cluster = nodes(3).set("store.url", UNREACHABLE_STORE).start(durable).await;
-    let problem = only_problem(&cluster, "n1", "counter, limits: on n1, n2, n3, failed to connect to the store").await;
-    assert!(problem.ends_with("(`store.password_file`) and that the database is running"), "{problem}");
-}
-
-#[tokio::test]
-async fn node_that_has_never_reached_its_store_shows_the_latest_error() {
-    let setup = nodes(1).set("store.timeout", "300ms").set_on("n2", "store.url", UNREACHABLE_STORE);
-    let mut cluster = setup.start(durable).await;
-    cluster.store().fail();
-    cluster.add("n2").await;
-    cluster.store().heal();
-    only_problem(&cluster, "n1", "Connection refused").await;
-}
-
 /// A node holds a forwarded call for two seconds and then returns it to the sender to be retried.
 #[tokio::test]
 async fn call_that_waits_for_a_slow_start_and_succeeds_is_no_problem() {
@@ -81,7 +64,7 @@ async fn call_that_waits_for_a_slow_start_and_succeeds_is_no_problem() {
         };
         App::new("shop", "1").add(Module::new("counter", factory).stateless())
     };
-    let mut cluster = nodes(3).voters(1).set("cluster.lease_duration", "2s").start(program).await;
+    let mut cluster = nodes(3).initial_nodes(1).set("cluster.lease_duration", "2s").start(program).await;
     cluster.move_module("counter", "n3").await;
     cluster.apply("[module.counter]\npin = { node = \"n3\", reason = \"a test\" }").await;
     slow.send_replace(true);
@@ -111,15 +94,8 @@ async fn factory_that_fails_everywhere_is_one_line() {
     rig.refuses_to_start.store(true, std::sync::atomic::Ordering::SeqCst);
     // A single node fails to start if a factory fails, so leave the module out on the first node.
     let program = move |node: &str| if node == "n1" { idle() } else { idle().add(counters(&rig)) };
-    let cluster = nodes(3).voters(1).start_each(program).await;
+    let cluster = nodes(3).initial_nodes(1).start_each(program).await;
     only_problem(&cluster, "n1", "no licence").await;
-}
-
-#[tokio::test]
-async fn nodes_with_their_own_sqlite_files_are_a_problem() {
-    let cluster = nodes(3).voters(1).unset("store.url").start(durable).await;
-    let problem = only_problem(&cluster, "n1", "counter, limits: on n2, n3, durable modules cannot run").await;
-    assert!(problem.contains("a separate SQLite file") && problem.contains("PostgreSQL"), "{problem}");
 }
 
 #[tokio::test]
@@ -144,27 +120,21 @@ async fn entity_near_its_size_limit_is_a_problem_until_it_shrinks() {
     only_problem(&cluster, "n1", r#"rejected a write that would grow entity "bob" to 3072 KiB"#).await;
 }
 
-/// The node is only partitioned from the leader, so its status still spreads through gossip.
 #[tokio::test]
-async fn node_without_a_lease_is_a_problem() {
-    let setup = nodes(3).voters(1).set("cluster.lease_duration", "2s");
+async fn isolated_node_without_a_lease_is_a_problem() {
+    let setup = nodes(3).initial_nodes(1).set("cluster.lease_duration", "2s");
     let cluster = setup.start(|| App::new("shop", "1").add(counters(&Arc::default()))).await;
-    cluster.move_module("counter", "n2").await;
-    cluster.apply("[module.counter]\npin = { node = \"n2\", reason = \"a test\" }").await;
-    cluster.partition("n1", "n2");
+    cluster.isolate("n2");
     let look = |view: &Cluster| {
-        let expected =
-            "counter: on n2, exclusive modules and shards are unavailable because the node cannot renew its lease";
-        let is_listed = view.problems.iter().any(|it| it.starts_with(expected));
-        if is_listed { Ok(view.clone()) } else { Err(format!("{:#?}", view.problems)) }
+        let is_listed = view.problems.iter().any(|it| it.contains("has no lease because it cannot reach the leader"));
+        (is_listed && view.nodes[1].state == "no-lease").then_some(()).ok_or_else(String::new)
     };
-    for node in ["n2", "n3"] {
-        let view = cluster.wait_until_at(node, "the missing lease", look).await;
-        assert_eq!(module(&view, "counter").unwrap().state, "degraded");
-        assert_eq!(view.nodes[1].state, "no-lease");
-    }
+    cluster.wait_until_at("n2", "the missing lease", look).await;
     cluster.heal();
-    no_problem(&cluster).await;
+    let is_resolved = |view: &Cluster| {
+        (view.problems.is_empty() && view.nodes[1].state == "ready").then_some(()).ok_or_else(String::new)
+    };
+    cluster.wait_until_at("n2", "a new lease", is_resolved).await;
 }
 
 /// The test queries the leader, because only the leader knows that the dead node's lease has not expired yet.
@@ -174,7 +144,7 @@ async fn dead_node_is_one_line_for_modules_of_all_kinds() {
         let site = Module::new("site", || async { Ok::<_, BoxError>(NoServices) }).stateless().on_every_node();
         idle().add(site).add(counters(&Arc::default()))
     };
-    let mut cluster = nodes(3).voters(1).set("cluster.lease_duration", "60s").start(program).await;
+    let mut cluster = nodes(3).initial_nodes(1).set("cluster.lease_duration", "60s").start(program).await;
     cluster.move_module("counter", "n2").await;
     cluster.move_module("idle", "n2").await;
     no_problem(&cluster).await;
@@ -199,11 +169,10 @@ async fn restarted_node_blames_no_peer() {
 #[tokio::test]
 async fn dead_leader_is_not_reported_as_leader() {
     let setup = nodes(3).set("cluster.gossip_interval", "50ms").set("cluster.phi_threshold", "4");
-    let mut cluster = setup.set("cluster.lease_duration", "16s").start(|| App::new("shop", "1")).await;
+    let mut cluster = setup.set("cluster.lease_duration", "2s").start(|| App::new("shop", "1")).await;
     let leader = cluster.view_at("n1").await.leader;
     cluster.kill(&leader);
     let has_new_leader = |view: &Cluster| {
-        assert!(view.problems.iter().all(|it| !it.contains("term:")), "{:#?}", view.problems);
         if view.leader.is_empty() || view.leader == leader { Err(view.leader.clone()) } else { Ok(()) }
     };
     cluster.wait_until("a new leader", has_new_leader).await;
@@ -211,7 +180,7 @@ async fn dead_leader_is_not_reported_as_leader() {
 
 #[tokio::test]
 async fn broken_link_between_healthy_nodes_is_a_problem() {
-    let setup = nodes(3).voters(1).set("cluster.max_call_wait", "500ms");
+    let setup = nodes(3).initial_nodes(1).set("cluster.max_call_wait", "500ms");
     let cluster = setup.start(|| App::new("shop", "1").add(counters(&Arc::default()))).await;
     cluster.move_module("counter", "n2").await;
     cluster.partition("n2", "n3");
@@ -258,24 +227,23 @@ async fn budget_that_keeps_refusing_calls_is_a_problem_until_it_stops() {
     no_problem(&cluster).await;
 }
 
-/// Simulates a tight CPU quota by repeatedly freezing each node for about 0.4 seconds.
+/// Simulates a very tight CPU quota by repeatedly freezing a node for longer than the usable part of its lease.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn nodes_that_are_starved_of_cpu_do_not_look_healthy() {
-    let fleet = Fleet::started(env!("CARGO_BIN_EXE_node"), 3, &[]).await;
-    let leader = fleet.index(&fleet.settled(0, 3, START).await.leader);
+async fn node_that_is_starved_of_cpu_does_not_look_healthy() {
+    let fleet = Fleet::started(env!("CARGO_BIN_EXE_node"), 2, &["cluster.lease_duration=4s"]).await;
+    let leader = fleet.index(&fleet.settled(0, 2, START).await.leader);
     let starve = async {
-        // Only one node runs at a time, so every round trip between two nodes takes a full cycle.
-        for node in (0..3).cycle() {
-            fleet.thaw(node);
-            tokio::time::sleep(Duration::from_millis(30)).await;
-            fleet.freeze(node);
-            tokio::time::sleep(Duration::from_millis(110)).await;
+        loop {
+            fleet.freeze(1 - leader);
+            tokio::time::sleep(Duration::from_millis(2800)).await;
+            fleet.thaw(1 - leader);
+            tokio::time::sleep(Duration::from_millis(700)).await;
         }
     };
     let is_listed = |view: &Cluster| view.problems.iter().any(|it| it.contains("CPU starvation"));
     tokio::select! {
         () = starve => {}
-        _ = fleet.until((leader + 1) % 3, "the missing leases", Duration::from_secs(60), is_listed) => {}
+        _ = fleet.until(leader, "the unstable lease", Duration::from_secs(60), is_listed) => {}
     }
 }

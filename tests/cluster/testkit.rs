@@ -16,13 +16,24 @@ async fn panic_of<T>(future: impl Future<Output = T>) -> String {
 
 #[tokio::test]
 #[expect(clippy::print_stdout, reason = "docs/benchmarks.md reports this timing")]
-async fn three_nodes_start_as_three_voters() {
+async fn three_nodes_start_as_one_cluster() {
     for (name, program) in [("two modules", (|| app(ScriptedService::default())) as fn() -> _), ("the shop", shop::app)]
     {
         let began = tokio::time::Instant::now();
         let cluster = nodes(3).start(program).await;
         println!("three nodes with {name} started in {:?}", began.elapsed());
-        assert_eq!(cluster.view_at("n3").await.voters.len(), 3);
+        let view = cluster.view_at("n3").await;
+        assert_eq!((view.nodes.len(), view.id), (3, cluster.view_at("n1").await.id));
+    }
+}
+
+#[tokio::test]
+async fn first_placement_uses_only_the_initial_nodes() {
+    for (initial_nodes, expected) in [(1, ["n1", "n1"]), (2, ["n1", "n2"])] {
+        let cluster = nodes(3).initial_nodes(initial_nodes).start(|| app(ScriptedService::default())).await;
+        let mut hosts = [cluster.host_of("kinds").await, cluster.host_of("relay").await];
+        hosts.sort();
+        assert_eq!(hosts, expected);
     }
 }
 

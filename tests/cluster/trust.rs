@@ -11,8 +11,7 @@ use outpost_proto::{
     },
     audit,
     cluster::v1::{
-        ConsensusRequest, ElectRequest, HelloRequest, MultiplexRequest, MuxCall, ProposeRequest, RenewRequest,
-        TransferBegin, TransferRequest, Voter, consensus_client::ConsensusClient, handoff_client::HandoffClient,
+        HelloRequest, MultiplexRequest, MuxCall, TransferBegin, TransferRequest, handoff_client::HandoffClient,
         link_client::LinkClient, multiplex_request, multiplex_response, placement_client::PlacementClient,
         transfer_request,
     },
@@ -27,7 +26,6 @@ use outpost_tests::{
     witness::{self, Book},
 };
 use prost::Message as _;
-use serde_json::json;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
@@ -43,8 +41,8 @@ async fn secured(count: usize, authority: &Arc<Authority>) -> (TestCluster, Arc<
 }
 
 /// Sends a `Hello` request to the cluster listener and returns the name of the node that responds.
-async fn hello(channel: Channel) -> Result<String, Status> {
-    let request = HelloRequest { cluster_name: "test".to_owned(), node: "stranger".to_owned() };
+async fn hello(cluster_id: &str, channel: Channel) -> Result<String, Status> {
+    let request = HelloRequest { cluster: cluster_id.to_owned() };
     let response = within("a response or an error", PlacementClient::new(channel).hello(request)).await?;
     Ok(response.into_inner().node)
 }
@@ -91,7 +89,8 @@ async fn node_port_refuses_callers_without_node_certificate() {
     let authority = Arc::new(Authority::new());
     let (cluster, _) = secured(1, &authority).await;
     let at = cluster.node("n1").cluster_address();
-    assert_eq!(hello(connection(at, &authority.credentials(&node("n2")))).await.unwrap(), "n1");
+    let id = cluster.view_at("n1").await.id;
+    assert_eq!(hello(&id, connection(at, &authority.credentials(&node("n2")))).await.unwrap(), "n1");
 
     let untrusted = Authority::new();
     let elsewhere = "spiffe://example.org/outpost/bank/node/n2";
@@ -105,11 +104,11 @@ async fn node_port_refuses_callers_without_node_certificate() {
         ("operator certificate", &*authority, operator("alice"), Kind::Good),
     ] {
         let credentials = shown(authority, &uri, kind);
-        let refused = hello(connection(at, &credentials)).await.map(|node| panic!("{what}: accepted by {node}"));
+        let refused = hello(&id, connection(at, &credentials)).await.map(|node| panic!("{what}: accepted by {node}"));
         assert!(is_transport_error(&refused.unwrap_err()), "{what}");
     }
     // Plaintext clients are rejected too.
-    let plain = hello(cluster::connection(at)).await.unwrap_err();
+    let plain = hello(&id, cluster::connection(at)).await.unwrap_err();
     assert!(is_transport_error(&plain), "{plain:?}");
     let mut stream = TcpStream::connect(at).await.unwrap();
     stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
@@ -123,61 +122,16 @@ async fn node_cannot_act_in_the_name_of_another() {
     let authority = Arc::new(Authority::new());
     let (cluster, _) = secured(2, &authority).await;
     let view = cluster.view_at("n1").await;
-    let leader = view.leader.clone();
-    let at = cluster.node(&leader).cluster_address();
-    let generation = view.nodes.iter().find(|node| node.name == "n2").unwrap().generation;
-    let renew = async |shown: &str| {
-        let request = RenewRequest { cluster: view.id.clone(), node: "n2".to_owned(), generation, applied: 0 };
-        PlacementClient::new(connection(at, &authority.credentials(&node(shown)))).renew(request).await
-    };
-    renew("n2").await.unwrap();
-    let refused = renew("n3").await.unwrap_err();
-    assert_eq!(refused.code(), Code::PermissionDenied);
+    let at = cluster.node("n1").cluster_address();
+    let channel = |shown: &str| connection(at, &authority.credentials(&node(shown)));
+    let begin = TransferBegin { cluster: view.id, node: "n2".to_owned(), ..Default::default() };
+    let request = TransferRequest { step: Some(transfer_request::Step::Begin(begin)) };
+    let refused = HandoffClient::new(channel("n3")).transfer(tokio_stream::once(request)).await.unwrap_err();
+    assert_eq!(refused.code(), Code::PermissionDenied, "{refused:?}");
     assert!(refused.message().contains("node/n3") && refused.message().contains("`n2`"), "{refused:?}");
 
-    let channel = |shown: &str| connection(at, &authority.credentials(&node(shown)));
-    let is_refused = |response: Result<(), Status>, what: &str| match response {
-        Err(status) if status.code() == Code::PermissionDenied => {}
-        other => panic!("{what}: {other:?}"),
-    };
-    // A node cannot propose commands on behalf of another node or an operator.
-    let leave = json!({"at": 1, "author": "n2", "command": {"leave": {"node": "n2", "generation": generation}}});
-    let forged = json!({
-        "at": 1, "author": "alice", "operator_request": {"id": 1, "node": "n2", "from": "10.0.0.1:5", "kind": "drain", "text": "n2"},
-        "command": {"drain": {"node": "n2", "reason": "", "discard_state": false}},
-    });
-    let unasked =
-        json!({"at": 1, "author": "alice", "command": {"drain": {"node": "n2", "reason": "", "discard_state": false}}});
-    for proposal in [leave, forged, unasked] {
-        let request = ProposeRequest { cluster: view.id.clone(), proposal: proposal.to_string().into_bytes() };
-        let response = PlacementClient::new(channel("n3")).propose(request).await;
-        is_refused(response.map(drop), &proposal.to_string());
-    }
-    let voters = vec![Voter { node: "n2".to_owned(), raft_id: 7 }];
-    let request = ElectRequest { cluster_name: "test".to_owned(), voters, cluster: "made-up".to_owned() };
-    is_refused(PlacementClient::new(channel("n3")).elect(request).await.map(drop), "an election");
-
-    // Raft messages are rejected if they impersonate a member or come from an unknown one.
-    let leads = view.voters.iter().find(|voter| voter.node == leader).unwrap().raft_id;
-    let vote = |leader: u64| json!({"leader_id": {"term": 99, "node_id": leader}, "committed": true});
-    let append = |leader: u64| json!({"vote": vote(leader), "prev_log_id": null, "entries": [], "leader_commit": null});
-    let consensus = async |shown: &str, from: u64, body: serde_json::Value| {
-        let body = body.to_string().into_bytes();
-        let request = ConsensusRequest { cluster: view.id.clone(), from, to: leads, body, snapshot: Vec::new() };
-        ConsensusClient::new(channel(shown)).append(request).await.map(drop)
-    };
-    let second = view.nodes.iter().find(|node| node.name != leader).unwrap().name.clone();
-    is_refused(consensus("n3", leads, append(leads)).await, "impersonating the leader");
-    let unknown = consensus("n3", 0xdead, append(leads)).await.unwrap_err();
-    assert!(matches!(unknown.code(), Code::Unavailable | Code::PermissionDenied), "{unknown:?}");
-    is_refused(consensus(&leader, leads, append(leads + 1)).await, "claiming a different leader");
-    let begin =
-        transfer_request::Step::Begin(TransferBegin { cluster: view.id.clone(), node: second, ..Default::default() });
-    let mut handoff = HandoffClient::new(channel("n3"));
-    let transfer = handoff.transfer(tokio_stream::once(TransferRequest { step: Some(begin) }));
-    is_refused(transfer.await.map(drop), "requesting another node's state");
     // Multiplexed calls do not carry the peer's identity, so they must not reach the cluster services.
-    let path = "/outpost.cluster.v1.Placement/Renew".into();
+    let path = "/outpost.cluster.v1.Placement/Push".into();
     let call = MuxCall { id: 1, path, body: vec![0; 5].into(), ..Default::default() };
     let frame = MultiplexRequest { frame: Some(multiplex_request::Frame::Call(call)) };
     let frames = tokio_stream::once(frame).chain(tokio_stream::pending());
@@ -327,7 +281,7 @@ fn all_ready(view: &Cluster, count: usize) -> Result<(), String> {
 async fn secret_rotates_without_failed_calls() {
     let authority = Arc::new(Authority::new());
     let book = Arc::new(Book::default());
-    let setup = cluster::secured_nodes(3, &authority).voters(3);
+    let setup = cluster::secured_nodes(3, &authority).initial_nodes(3);
     let mut cluster = setup.start_each(move |node| witness::app(node, &book)).await;
     let names = cluster.node_names();
     for secret in [format!("{SECRET},{OTHER_SECRET}"), format!("{OTHER_SECRET},{SECRET}"), OTHER_SECRET.to_owned()] {
@@ -353,6 +307,7 @@ async fn secret_rotates_without_failed_calls() {
 async fn certificates_rotate_without_failed_calls() {
     let authority = Arc::new(Authority::new());
     let (cluster, book) = secured(3, &authority).await;
+    let id = cluster.view_at("n1").await.id;
     let names = cluster.node_names();
     let load = Load::start(&cluster, &names);
     load.more(100).await;
@@ -374,7 +329,7 @@ async fn certificates_rotate_without_failed_calls() {
         let dir = cluster::trust_of(&cluster, name);
         let before = expires(&cluster.view_at(name).await);
         // The two files cannot be replaced atomically. The node ignores them until the key and certificate match.
-        let (certificate, key) = next.issue(&node(name), Kind::Good);
+        let (certificate, key) = next.issue(&node(name), Kind::Lasting);
         replace(&dir.join(format!("{name}.key")), &key);
         replace(&dir.join(format!("{name}.pem")), &certificate);
         everywhere("the new certificate", &|view| match expires(view) != before {
@@ -389,7 +344,7 @@ async fn certificates_rotate_without_failed_calls() {
     }
     let at = cluster.node("n1").cluster_address();
     until("the old CA to be rejected", async || {
-        match hello(connection(at, &shown(&authority, &node("n2"), Kind::Good))).await {
+        match hello(&id, connection(at, &shown(&authority, &node("n2"), Kind::Good))).await {
             Err(_) => Ok(()),
             Ok(node) => Err(format!("accepted by {node}")),
         }
@@ -448,7 +403,8 @@ async fn unusable_trust_files_are_reported_and_not_applied() {
     };
     cluster.wait_until_at("n1", "the problem to be reported", reported).await;
     let at = cluster.node("n1").cluster_address();
-    assert_eq!(hello(connection(at, &authority.credentials(&node("n2")))).await.unwrap(), "n1");
+    let id = cluster.view_at("n1").await.id;
+    assert_eq!(hello(&id, connection(at, &authority.credentials(&node("n2")))).await.unwrap(), "n1");
     let response = KindsClient::new(cluster.client("n1")).unary(Ask::default()).await;
     assert!(response.is_ok(), "{response:?}");
     let (certificate, key) = authority.issue(&node("n1"), Kind::Good);

@@ -96,11 +96,12 @@ async fn incompatible_node_gets_module_after_old_nodes_leave() {
     let (mut cluster, changed) = upgraded(nodes(1)).await;
     changed.store(true, Ordering::Relaxed);
     add_with_override(&mut cluster, "n2").await;
+    // This waits until n1 has found n2.
+    cluster.move_module("relay", "n2").await;
     let status = cluster.start_move("kinds", "n2").await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
     assert!(status.message().contains("is incompatible with version 1.0.0 on n1"), "{status:?}");
     assert!(why(&cluster, "kinds").await.contains("is incompatible with"));
-    cluster.move_module("relay", "n2").await;
     cluster.stop("n1").await;
     assert_eq!(cluster.host_of("kinds").await, "n2");
 }
@@ -118,7 +119,7 @@ async fn returning_node_is_compared_with_current_versions() {
         cluster.restart(node).await;
     }
     cluster.set("cluster.allow_incompatible", "[]");
-    // n3's copy of the log still says that the other nodes run the old version.
+    // The other nodes ran the old version when n3 last saw them.
     cluster.restart("n3").await;
     let ready = |view: &outpost_proto::admin::v1::Cluster| match view.nodes.iter().find(|node| node.name == "n3") {
         Some(node) if node.state == "ready" => Ok(()),

@@ -25,7 +25,7 @@ SETTINGS = {
 
 
 def store_url(*hosts):
-    return f"postgres://wallets@{','.join(f'{host}:{PORT}' for host in hosts)}/wallets"
+    return f"postgres://wallets@{','.join(f'{host}:{PORT}' for host in hosts)}/wallets?sslmode=disable"
 
 
 def psql(host, database="wallets", user="postgres"):
@@ -36,6 +36,9 @@ def create_template(directory):
     """Initializes the data directory that each primary and standby starts from."""
     run("initdb", "-D", directory, "-U", "postgres", "-A", "trust", "--no-sync", "--wal-segsize=1", **unprivileged())
     run("postgres", "--single", "-F", "-D", directory, "postgres", input="\n".join(SETUP) + "\n", **unprivileged())
+    # By default, only loopback addresses are allowed, which excludes the zones.
+    with open(directory / "pg_hba.conf", "a") as file:
+        file.write("host all all samenet trust\nhost replication all samenet trust\n")
     return directory
 
 

@@ -117,6 +117,73 @@ class Sandbox(contextlib.ExitStack):
             print(f"{time.strftime('%FT%T', time.gmtime(now))}.{int(now % 1 * 1000):03}Z {text}", file=log)
 
 
+class Zone:
+    """A network namespace. It stands in for the sandbox of the servers and nodes that run in it."""
+
+    def __init__(self, sandbox, namespace, addresses):
+        self._sandbox, self._namespace, self._addresses = sandbox, namespace, addresses
+        self.directory, self.callback = sandbox.directory, sandbox.callback
+
+    def new_host(self):
+        host = next(self._addresses)
+        run("ip", "-n", self._namespace, "address", "add", f"{host}/24", "dev", "eth0")
+        return host
+
+    def start(self, name, *command, user=0, group=0, extra_groups=None, **options):
+        # Entering a namespace requires root, so `nsenter` has to drop the privileges.
+        enter = ["nsenter", f"--net=/run/netns/{self._namespace}", f"--setuid={user}", f"--setgid={group}"]
+        return self._sandbox.start(name, *enter, *command, **options)
+
+
+class Zones:
+    """Two zones on a bridge, which can be cut off from each other. The test can always reach both. Requires root."""
+
+    def __init__(self, sandbox):
+        prefix = f"failover-{os.getpid()}"
+        # This range is reserved for network tests (RFC 2544).
+        addresses = (f"198.18.{os.getpid() % 256}.{host}" for host in range(1, 255))
+        self._hub = self._add_namespace(sandbox, f"{prefix}-hub")
+        self._ip("link add name hub up type bridge")
+
+        # Interface names are limited to 15 bytes. Deleting the hub also deletes this interface.
+        own = f"zones-{os.getpid()}"
+        self._connect("test", os.getpid(), own)
+        run("ip", "address", "add", f"{next(addresses)}/24", "dev", own)
+        run("ip", "link", "set", own, "up")
+
+        zones = []
+        for name in ("minority", "majority"):
+            namespace = self._add_namespace(sandbox, f"{prefix}-{name}")
+            self._connect(name, namespace, "eth0")
+            for interface in ("lo", "eth0"):
+                run("ip", "-n", namespace, "link", "set", interface, "up")
+            zones.append(Zone(sandbox, namespace, addresses))
+        self.minority, self.majority = zones
+
+    def split(self):
+        self._set_isolated("on")
+
+    def repair(self):
+        self._set_isolated("off")
+
+    def _set_isolated(self, value):
+        # A bridge silently drops the packets between two isolated ports.
+        for port in ("minority", "majority"):
+            self._ip(f"link set {port} type bridge_slave isolated {value}")
+
+    def _connect(self, port, namespace, interface):
+        self._ip(f"link add name {port} master hub up type veth peer name {interface} netns {namespace}")
+
+    def _ip(self, command):
+        run("ip", "-n", self._hub, *command.split())
+
+    @staticmethod
+    def _add_namespace(sandbox, name):
+        run("ip", "netns", "add", name)
+        sandbox.callback(run, "ip", "netns", "delete", name)
+        return name
+
+
 def kill(process):
     if process.poll() is None:
         signal_tree(process.pid, signal.SIGKILL)

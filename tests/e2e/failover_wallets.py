@@ -9,6 +9,7 @@ import collections
 import dataclasses
 import http.client
 import json
+import os
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -17,6 +18,7 @@ from failover_sandbox import Failure, check, eventually, run
 
 INGRESS_PORT, ADMIN_PORT, CLUSTER_PORT = 17000, 17001, 17002
 NODES = ["node-1", "node-2", "node-3"]
+TEMPORARY_NODE = "node-0"
 WALLETS = 300
 OPENING_BALANCE = 2**32 - 1
 # Number of base-4 digits in an amount, which is a `uint32`.
@@ -27,47 +29,67 @@ CALL_TIMEOUT_S = 5
 
 
 class Cluster:
-    def __init__(self, sandbox, binaries, url):
-        self._binaries = binaries
-        self.hosts = {node: sandbox.new_host() for node in NODES}
-        for node, host in self.hosts.items():
-            settings = {
-                "node.name": node,
-                "node.data_dir": str(sandbox.directory / node),
-                "ingress.listen": f"{host}:{INGRESS_PORT}",
-                "admin.listen": f"{host}:{ADMIN_PORT}",
-                "cluster.listen": f"{host}:{CLUSTER_PORT}",
-                "cluster.seeds": [f"{seed}:{CLUSTER_PORT}" for seed in self.hosts.values()],
-                "cluster.initial_voters": NODES,
-                # Without rebalancing, any shard that moves must have been moved because of the store.
-                "cluster.max_rebalance_moves": 0,
-                "store.url": url,
-            }
-            flags = [f"--set={key}={json.dumps(value)}" for key, value in settings.items()]
-            sandbox.start(node, binaries / "wallets", *flags)
+    def __init__(self, sandbox, binaries, url, zones=None):
+        """Starts the nodes and spreads the shards evenly. `zones` maps nodes to the zones that they run in."""
+        self._binaries, self._directory, self._url = binaries, sandbox.directory, url
+        secret = run(binaries / "outpost", "secret", "generate").strip()
+        self._environment = os.environ | {"OUTPOST_CLUSTER__SECRET": secret}
+        self.hosts, self._processes = {}, {}
+        zones = zones or dict.fromkeys(NODES, sandbox)
+        # The first node receives all shards. Since rebalancing is disabled, we spread them by draining that node.
+        self._start(TEMPORARY_NODE, zones[NODES[0]])
+        eventually(self.serving_placement, TEMPORARY_NODE, interval_s=0.5)
+        for node in NODES:
+            self._start(node, zones[node])
+        eventually(self.outpost, "status", "--check", f"--min-nodes={len(self.hosts)}", interval_s=0.5)
+        self.outpost("node", "drain", TEMPORARY_NODE)
+        self._processes.pop(TEMPORARY_NODE).terminate()
         self.placement = eventually(self._initial_placement, interval_s=0.5)
 
+    def _start(self, node, zone):
+        host = self.hosts[node] = zone.new_host()
+        settings = {
+            "node.name": node,
+            "ingress.listen": f"{host}:{INGRESS_PORT}",
+            "ingress.allow_plaintext": True,
+            "admin.listen": f"{host}:{ADMIN_PORT}",
+            "cluster.listen": f"{host}:{CLUSTER_PORT}",
+            # Without rebalancing, any shard that moves must have been moved because of the store.
+            "cluster.max_rebalance_moves": 0,
+            "store.url": self._url,
+        }
+        flags = [f"--set={key}={json.dumps(value)}" for key, value in settings.items()]
+        self._processes[node] = zone.start(node, self._binaries / "wallets", *flags, env=self._environment)
+
     def outpost(self, *arguments, node=NODES[0]):
-        return run(self._binaries / "outpost", *arguments, f"--node={self.hosts[node]}:{ADMIN_PORT}", "--context=none")
+        target = [f"--node={self.hosts[node]}:{ADMIN_PORT}", "--context=none"]
+        return run(self._binaries / "outpost", *arguments, *target, env=self._environment)
+
+    def status(self, node=NODES[0]):
+        return json.loads(self.outpost("status", "-o", "json", node=node))
+
+    def serving_placement(self, node=NODES[0]):
+        """Checks that `node` sees all shards serving, and returns the host of each shard in hash order."""
+        return shard_hosts(self.status(node))
 
     def healthy_placement(self, node=NODES[0]):
-        """Checks that `node` sees a healthy cluster, and returns the host of each shard in hash order."""
-        status = json.loads(self.outpost("status", "-o", "json", node=node))
+        """Like `serving_placement`, but also checks that all nodes are ready and that there are no problems."""
+        status = self.status(node)
         check(not status["problems"], f"status has {len(status['problems'])} problems: {status['problems'][:3]}")
-        states = {it["name"]: it["state"] for it in status["nodes"]}
+        states = {it["name"]: it["state"] for it in status["nodes"] if it["state"] != "left"}
         check(states == dict.fromkeys(NODES, "ready"), f"not all nodes are ready: {states}")
-        check(status["modules"], "status lists no modules")
-        (module,) = status["modules"]
-        for it in [module, *module["shards"]]:
-            check(it["state"] == "serving" and not it["active_move"], f"{it['name']} is {it['state']}")
-        return [shard["hosts"][0]["node"] for shard in sorted(module["shards"], key=lambda shard: shard["range"])]
+        return shard_hosts(status)
 
     def _initial_placement(self):
         placement = self.healthy_placement()
-        counts = [placement.count(node) for node in NODES]
-        # With rebalancing disabled, a node that joins after the initial placement receives no shards.
-        check(min(counts) > 0, f"a node has no shards: {counts}")
+        check(set(placement) == set(NODES), f"the shards are on {sorted(set(placement))}")
         return placement
+
+    def check_no_restarts(self):
+        for node, process in self._processes.items():
+            check(process.poll() is None, f"{node} exited with code {process.returncode}")
+            starts = (self._directory / f"{node}.log").read_text().count(" serving application=")
+            check(starts == 1, f"{node} started {starts} times")
 
     def call(self, node, method, **request):
         """Returns the outcome of a call, and the balance if the outcome is "ok" or the error otherwise."""
@@ -95,6 +117,14 @@ class Cluster:
 
         with ThreadPoolExecutor(8) as threads:
             return dict(zip(owners, threads.map(call, range(len(owners)), owners)))
+
+
+def shard_hosts(status):
+    check(status["modules"], "status lists no modules")
+    (module,) = status["modules"]
+    for it in [module, *module["shards"]]:
+        check(it["state"] == "serving" and not it["active_move"], f"{it['name']} is {it['state']}")
+    return [shard["hosts"][0]["node"] for shard in sorted(module["shards"], key=lambda shard: shard["range"])]
 
 
 def stored_balances(server):
@@ -173,22 +203,22 @@ class Load:
     def acknowledged(self, since=0):
         return [call for call in self.calls if call.outcome == "ok" and call.started_at >= since]
 
-    def wait_for_calls(self, count):
-        """Waits until every node has acknowledged `count` new calls."""
+    def wait_for_calls(self, count, nodes=NODES):
+        """Waits until each of `nodes` has acknowledged `count` new calls."""
         since = time.monotonic()
 
         def check_counts():
             counts = collections.Counter(call.node for call in self.acknowledged(since))
-            check(all(counts[node] >= count for node in NODES), f"too few calls were acknowledged: {dict(counts)}")
+            check(all(counts[node] >= count for node in nodes), f"too few calls were acknowledged: {dict(counts)}")
 
         eventually(check_counts, interval_s=0.05)
 
-    def pause(self, primary, since):
-        """Returns how long it took until every node had acknowledged a new call that is stored in `primary`."""
+    def pause(self, primary, since, nodes):
+        """Returns how long it took until each of `nodes` had acknowledged a new call that is stored in `primary`."""
         calls = self.acknowledged(since)
         balances = stored_balances(primary)
         ends = []
-        for node in NODES:
+        for node in nodes:
             stored = [call.ended_at for call in calls if call.node == node and call.times_applied(balances)]
             if not stored:
                 raise Failure(f"{node} has not acknowledged any write that is stored in {primary.name}")

@@ -6,8 +6,11 @@ Scenarios are named ROUTE-FATE-REPLICATION:
   FATE         killed, frozen or running (what happens to the old primary)
   REPLICATION  sync or async
 
+In `zone-split`, one node and the primary are cut off from the other nodes and an asynchronous standby, which is then
+promoted. Both sides take writes until the network is repaired. This scenario requires root.
+
 The `patroni` scenario only runs if it is named explicitly. Prints a Markdown table of the pauses, each measured from
-the promotion until every node has acknowledged a write that is stored in the new primary.
+the promotion until every node that can reach the new primary has acknowledged a write that is stored in it.
 
 Run by `.ci/slow failovers` and `.ci/slow patroni`, which install the required programs.
 """
@@ -28,7 +31,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from failover_databases import HaProxy, HostList, Patroni, PgBouncer, Postgres, create_template
-from failover_sandbox import Failure, Sandbox, check, create_directory, eventually
+from failover_sandbox import Failure, Sandbox, Zones, check, create_directory, eventually
 from failover_wallets import NODES, Cluster, Load, stored_balances
 
 ROUTES = {
@@ -38,6 +41,7 @@ ROUTES = {
     "pgbouncer": lambda sandbox, primary, standby: PgBouncer(sandbox, primary),
 }
 MATRIX = {"-".join(it): it for it in itertools.product(ROUTES, ["killed", "frozen", "running"], ["sync", "async"])}
+SCENARIOS = [*MATRIX, "zone-split"]
 PAUSE_LIMIT_S = 25
 # After a failed connection attempt, PgBouncer waits this long before it makes another (`server_login_retry`).
 PGBOUNCER_DELAY_S = 15
@@ -62,9 +66,9 @@ class Result:
 class Trial:
     """A cluster under load, and the checks that apply to it after a failover."""
 
-    def __init__(self, sandbox, binaries, url, primary, result):
+    def __init__(self, sandbox, binaries, url, primary, result, zones=None):
         self._sandbox, self._result = sandbox, result
-        self.cluster = Cluster(sandbox, binaries, url)
+        self.cluster = Cluster(sandbox, binaries, url, zones)
         sandbox.callback(self._save_cluster_state)
         self.load = Load(sandbox, self.cluster, primary)
         self.load.wait_for_calls(4)
@@ -74,17 +78,20 @@ class Trial:
             with contextlib.suppress(Failure):
                 self._sandbox.write(f"outpost-{command[-1]}.txt", self.cluster.outpost(*command))
 
-    def measure_pause(self, primary, limit_s=PAUSE_LIMIT_S):
-        """Waits for all nodes to write to `primary`, which must have been promoted just now."""
+    def measure_pause(self, primary, limit_s=PAUSE_LIMIT_S, nodes=NODES):
+        """Waits for `nodes` to write to `primary`, which must have been promoted just now."""
         self._sandbox.note(f"promoted {primary.name}")
-        pause = eventually(self.load.pause, primary, time.monotonic(), timeout_s=limit_s, interval_s=0.5)
-        self._sandbox.note(f"all nodes have written to {primary.name}")
+        pause = eventually(self.load.pause, primary, time.monotonic(), nodes, timeout_s=limit_s, interval_s=0.5)
+        self._sandbox.note(f"{', '.join(nodes)} have written to {primary.name}")
         self._result.pauses.append(pause)
         check(pause <= limit_s, f"writes paused for {pause:.1f} s, which exceeds the limit of {limit_s} s")
-        self.load.wait_for_calls(8)
+        self.load.wait_for_calls(8, nodes)
 
     def verify(self, primary, is_synchronous, old_primary=None):
-        """Stops the load and checks the final state. `old_primary` is the former primary, if it is still running."""
+        """Stops the load, checks the final state and returns the acknowledged calls that were lost.
+
+        `old_primary` is the former primary, if it is still running.
+        """
         self.load.stop()
         self._sandbox.note("stopped the load")
         eventually(self._check_recovered, primary, timeout_s=RECOVERY_LIMIT_S, interval_s=0.5)
@@ -104,9 +111,11 @@ class Trial:
         stale = {owner: (cents, balances[owner]) for owner, cents in served.items() if cents != balances[owner]}
         check(not stale, f"served and stored balances differ: {stale}")
         self._check_writes(primary, old_primary, balances)
+        self.cluster.check_no_restarts()
+        return lost
 
-        placement = self.cluster.healthy_placement()
-        moved = sum(before != after for before, after in zip(self.cluster.placement, placement))
+    def check_placement(self, expected):
+        moved = sum(before != after for before, after in zip(expected, self.cluster.healthy_placement()))
         check(moved == 0, f"{moved} shards moved to another node")
 
     def _check_recovered(self, primary):
@@ -171,6 +180,54 @@ def run_matrix_scenario(sandbox, binaries, template, result):
         sandbox.note("thawed the old primary")
         trial.load.wait_for_calls(8)
     trial.verify(standby, is_synchronous, old_primary=None if fate == "killed" else primary)
+    trial.check_placement(trial.cluster.placement)
+
+
+def run_zone_split_scenario(sandbox, binaries, template, result):
+    lone, *majority = NODES
+    zones = Zones(sandbox)
+    primary = Postgres(zones.minority, "primary", template)
+    standby = Postgres(zones.majority, "standby", template, primary)
+    node_zones = {lone: zones.minority} | dict.fromkeys(majority, zones.majority)
+    trial = Trial(sandbox, binaries, HostList(primary, standby).url, primary, result, node_zones)
+    cluster, load = trial.cluster, trial.load
+
+    standby.catch_up_with(primary)
+    zones.split()
+    sandbox.note("split the zones")
+    time.sleep(1)
+    standby.promote()
+    trial.measure_pause(standby, nodes=majority)
+
+    def taken_over(side):
+        placement = cluster.serving_placement(side[0])
+        check(set(placement) == set(side), f"{side[0]} sees shards on {sorted(set(placement))}")
+        return placement
+
+    # This is the worst case: each side has evicted the other in its own database, and serves all shards.
+    eventually(taken_over, [lone], interval_s=0.5)
+    placement = eventually(taken_over, majority, interval_s=0.5)
+    sandbox.note("each side serves all shards")
+    moved = sum(before != after for before, after in zip(cluster.placement, placement) if before != lone)
+    check(moved == 0, f"{moved} shards were taken from the majority")
+    since = time.monotonic()
+    load.wait_for_calls(8)
+
+    zones.repair()
+    sandbox.note("repaired the network")
+    eventually(cluster.healthy_placement, lone, interval_s=0.5)
+    eventually(load.pause, standby, time.monotonic(), [lone], interval_s=0.5)
+    sandbox.note(f"{lone} has rejoined the majority")
+    load.wait_for_calls(8)
+    lost = trial.verify(standby, is_synchronous=False, old_primary=primary)
+
+    # If the majority had been evicted, its shards would have failed over to the lone node.
+    trial.check_placement(placement)
+    for call in load.calls:
+        if call.node in majority and call.started_at >= since:
+            check(call.outcome == "ok" and call not in lost, f"{call} failed or was lost in the majority")
+    # The lone node can host shards again.
+    cluster.outpost("move", "wallets/0", f"--to={lone}")
 
 
 def run_patroni_scenario(sandbox, binaries, result):
@@ -193,6 +250,7 @@ def run_patroni_scenario(sandbox, binaries, result):
     third = patroni.wait_for("/primary")
     trial.measure_pause(third)
     trial.verify(third, is_synchronous=True)
+    trial.check_placement(trial.cluster.placement)
 
 
 def parse_arguments():
@@ -205,10 +263,15 @@ def parse_arguments():
     arguments = parser.parse_args()
     arguments.names = []
     for pattern in arguments.patterns or ["*"]:
-        names = [pattern] if pattern == "patroni" else fnmatch.filter(MATRIX, pattern)
+        names = [pattern] if pattern == "patroni" else fnmatch.filter(SCENARIOS, pattern)
         if not names:
-            parser.error(f"no scenario matches `{pattern}`; expected `patroni` or one of {', '.join(MATRIX)}")
+            parser.error(f"no scenario matches `{pattern}`; expected `patroni` or one of {', '.join(SCENARIOS)}")
         arguments.names += [name for name in names if name not in arguments.names]
+    if "zone-split" in arguments.names and (os.geteuid() != 0 or not shutil.which("ip")):
+        if arguments.patterns or os.environ.get("CI") == "true":
+            parser.error("`zone-split` requires root and `ip`")
+        print("SKIPPED: zone-split (requires root and `ip`)", file=sys.stderr)
+        arguments.names.remove("zone-split")
     return arguments
 
 
@@ -236,6 +299,8 @@ def main():
             with Sandbox(directory / name, number) as sandbox:
                 if name == "patroni":
                     run_patroni_scenario(sandbox, binaries, result)
+                elif name == "zone-split":
+                    run_zone_split_scenario(sandbox, binaries, template, result)
                 else:
                     run_matrix_scenario(sandbox, binaries, template, result)
         except (Failure, OSError) as failure:

@@ -19,7 +19,7 @@ wait_for() {
 # start_node PROGRAM FLAGS...: Runs a node on free ports until the script exits. Sets `pid`, `address` and `admin`.
 start_node() {
   "$built/$1" "${@:2}" --listen 127.0.0.1:0 --admin-listen 127.0.0.1:0 --cluster-listen 127.0.0.1:0 --set log.format=json \
-    --set "node.data_dir=$dir/$1" 2>"$dir/log" &
+    --set "store.url=sqlite:$dir/$1.db" 2>"$dir/log" &
   pid=$!
   trap 'kill $(jobs -p) 2>/dev/null || true; rm -rf "$dir"' EXIT
   # The node logs its addresses once it is accepting calls.

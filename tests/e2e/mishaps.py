@@ -1,6 +1,6 @@
 """Checks that `outpost dev --watch` tolerates two common mistakes. Runs in the project created by the tutorial.
 
-The first mistake is running a copy of the project, including its data directory. The second is an edit that makes a
+The first mistake is running a copy of the project, including its store. The second is an edit that makes a
 factory fail. No calls may fail in either case.
 """
 

@@ -20,10 +20,8 @@ trap finish EXIT
 base=$((20000 + $$ % 1000 * 10))
 for node in 1 2 3; do
   "$built/shop" --listen "127.0.0.1:$((base + node))" --admin-listen "127.0.0.1:$((base + 3 + node))" \
-    --set "node.name=shop-$node" --set "node.data_dir=$dir/shop-$node" --set "store.url=sqlite:$dir/store.db" \
-    --set "cluster.listen=127.0.0.1:$((base + 6 + node))" \
-    --set "cluster.seeds=[\"127.0.0.1:$((base + 7))\", \"127.0.0.1:$((base + 8))\", \"127.0.0.1:$((base + 9))\"]" \
-    --set 'cluster.initial_voters=["shop-1", "shop-2", "shop-3"]' 2>"$dir/shop-$node.log" &
+    --set "node.name=shop-$node" --set "store.url=sqlite:$dir/store.db" \
+    --set "cluster.listen=127.0.0.1:$((base + 6 + node))" 2>"$dir/shop-$node.log" &
   processes+=($!)
 done
 

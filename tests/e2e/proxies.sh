@@ -25,10 +25,8 @@ base=$((20000 + $$ % 500 * 20))
 ingress=$base admin_port=$((base + 1)) cluster=$((base + 2)) health=$((base + 3))
 start_shop() {
   "$built/shop" --listen "127.0.0.$1:$ingress" --admin-listen "127.0.0.$1:$admin_port" \
-    --set "node.name=shop-$1" --set "node.data_dir=$dir/shop-$1" --set "store.url=sqlite:$dir/store.db" \
+    --set "node.name=shop-$1" --set "store.url=sqlite:$dir/store.db" \
     --set "cluster.listen=127.0.0.$1:$cluster" --set "health.listen=127.0.0.$1:$health" \
-    --set "cluster.seeds=[\"127.0.0.1:$cluster\", \"127.0.0.2:$cluster\", \"127.0.0.3:$cluster\"]" \
-    --set 'cluster.initial_voters=["shop-1", "shop-2", "shop-3"]' \
     --set ingress.stop_delay=3s --set ingress.client_address_header=x-forwarded-for \
     --set modules.orders.step_ms=2000 2>"$dir/shop-$1.log" &
   shops[$1]=$!

@@ -13,7 +13,7 @@ use outpost::{App, BoxError, Broadcast, Context, Module, SerdeState, State, Stat
 use outpost_proto::admin::v1::{MoveRequest, PutEntitiesRequest, StoredEntity};
 use outpost_testkit::{until, within};
 use outpost_tests::{
-    cluster::{TestCluster, nodes},
+    cluster::{Setup, TestCluster, nodes},
     scrape::scrape,
 };
 use tokio::sync::watch;
@@ -28,9 +28,12 @@ fn deposit(cents: u32) -> DepositRequest {
     DepositRequest { owner: "ada".to_owned(), cents }
 }
 
+fn setup(count: usize) -> Setup {
+    nodes(count).set("metrics.listen", "127.0.0.1:0").set("store.timeout", "300ms")
+}
+
 async fn start(count: usize) -> TestCluster {
-    let setup = nodes(count).set("store.url", "sqlite:{dir}/store.db").set("cluster.lease_duration", "2s");
-    setup.set("metrics.listen", "127.0.0.1:0").set("store.timeout", "300ms").start(wallets::app).await
+    setup(count).start(wallets::app).await
 }
 
 /// Returns a fresh subscription on `node`, after confirming that messages from `sender` reach that node.
@@ -299,7 +302,7 @@ async fn follow(mut states: impl Stream<Item = Result<Arc<Balance>, Status>> + U
 #[ignore = "slow"]
 async fn watchers_are_monotonic_across_moves_and_crash() {
     const LAST: u64 = 1 << 20;
-    let mut cluster = start(3).await;
+    let mut cluster = setup(3).set("cluster.lease_duration", "2s").start(wallets::app).await;
     let wallets: WalletHandle = cluster.handle("n1");
     let topic: Broadcast<Balance> = cluster.node("n1").broadcast();
     let paid = watch::Sender::new(0);

@@ -57,15 +57,10 @@ fn app(module: Module) -> App {
 
 /// Returns a cluster setup with shard rebalancing enabled.
 fn balanced(count: usize) -> Setup {
-    nodes(count).voters(1).set("cluster.max_rebalance_moves", "2")
+    nodes(count).set("cluster.max_rebalance_moves", "2")
 }
 
-/// Returns a cluster setup with a shared SQLite store.
-fn with_store(count: usize) -> Setup {
-    nodes(count).set("store.url", "sqlite:{dir}/store.db")
-}
-
-/// Opens the store of a cluster created by [`with_store`].
+/// Opens the SQLite store of a cluster.
 fn database(cluster: &TestCluster) -> rusqlite::Connection {
     rusqlite::Connection::open(cluster.dir().join("store.db")).unwrap()
 }
@@ -310,7 +305,7 @@ async fn rebalance_and_drain_use_few_log_entries() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn thousands_of_keys_are_linearizable_through_moves_splits_and_a_crash() {
-    let setup = with_store(3).set("cluster.lease_duration", "2s");
+    let setup = nodes(3).set("cluster.lease_duration", "2s");
     let (mut cluster, counters, _) =
         start(setup, |it| it.memory_limit(20_000), |it| it.sharded(Shards::new(8)).state(StateClass::Durable)).await;
     let load = Load::on(&cluster, &["n1", "n2"], 2000);

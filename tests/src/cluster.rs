@@ -18,13 +18,13 @@ use crate::{
     proxy::Proxy,
 };
 
-/// Returns a cluster setup in which the first node is the only voter and nodes connect to each other directly.
+/// Returns a cluster setup in which all modules start on the first node and nodes connect to each other directly.
 pub fn nodes(count: usize) -> Setup {
     // Errors are logged even without `RUST_LOG`. Initialization fails harmlessly if a subscriber is already installed.
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).try_init();
-    let setup = outpost_testkit::nodes(count).voters(1).without_relays();
-    setup.unset("cluster.lease_duration").unset("cluster.max_call_wait").unset("store.url")
+    let setup = outpost_testkit::nodes(count).initial_nodes(1).without_relays();
+    setup.unset("cluster.lease_duration").unset("cluster.max_call_wait")
 }
 
 /// Puts a proxy in front of a node. Other nodes reach the node through the proxy.
@@ -90,9 +90,9 @@ pub async fn add_with_override(cluster: &mut TestCluster, node: &str) -> String 
 
 /// Starts a node that is expected to be rejected and returns the error message.
 pub async fn refusal_of(cluster: &mut TestCluster, node: &str) -> String {
-    outpost_testkit::until("the data directory to be unlocked", async || {
+    outpost_testkit::until("the previous process to release its lock", async || {
         let refusal = cluster.try_add(node).await.expect_err("the node should be rejected").to_string();
-        if refusal.contains("by another process") { Err(refusal) } else { Ok(refusal) }
+        if refusal.contains("is already running") { Err(refusal) } else { Ok(refusal) }
     })
     .await
 }

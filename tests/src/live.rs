@@ -143,7 +143,7 @@ async fn follow(mut socket: Socket) -> SocketStats {
 /// # Panics
 /// Panics if the cluster does not recover.
 pub async fn through_faults(sockets: usize, moves: usize, crashes: usize) -> Vec<SocketStats> {
-    let setup = nodes(3).voters(3).set("store.url", "sqlite:{dir}/store.db").set("cluster.lease_duration", "2s");
+    let setup = nodes(3).initial_nodes(3).set("cluster.lease_duration", "2s");
     let mut cluster = setup.start(|| wallets::app().add(site())).await;
     let wallets: WalletHandle = cluster.handle("n1");
     let mut followers = tokio::task::JoinSet::new();

@@ -5,9 +5,7 @@
 
 use std::{
     collections::BTreeSet,
-    io,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
-    time::Duration,
+    net::{IpAddr, SocketAddr},
 };
 
 use hickory_proto::{
@@ -46,45 +44,22 @@ struct Zone {
     pods: BTreeSet<IpAddr>,
     /// The port in the SRV record `_grpc._tcp` of the name.
     service: Option<u16>,
-    /// The number of NXDOMAIN responses sent.
-    unknown: usize,
-    /// The number of queries over TCP.
-    by_tcp: usize,
 }
 
 impl NameServer {
-    /// Starts the server on port 53 of a loopback address that is unique to this process.
-    ///
-    /// # Errors
-    /// Returns an error if binding fails, for example because the process is not allowed to use port 53.
-    pub async fn start() -> io::Result<Self> {
-        let [.., high, low] = std::process::id().to_be_bytes();
-        Self::at((Ipv4Addr::new(127, 53, high, low), 53).into()).await
-    }
-
     /// Starts the server on a free port, for clients that are configured with its address.
     ///
     /// # Panics
     /// Panics if no port is available.
     pub async fn on_free_port() -> Self {
-        Self::at(crate::ports::reserve()).await.expect("the port is reserved")
-    }
-
-    async fn at(address: SocketAddr) -> io::Result<Self> {
-        let udp = UdpSocket::bind(address).await?;
-        let tcp = TcpListener::bind(address).await?;
+        let address = crate::ports::reserve();
+        let udp = UdpSocket::bind(address).await.expect("the port is reserved");
+        let tcp = TcpListener::bind(address).await.expect("the port is reserved");
         let zone = watch::Sender::default();
         let mut tasks = JoinSet::new();
         tasks.spawn(serve_udp(udp, zone.clone()));
         tasks.spawn(serve_tcp(tcp, zone.clone()));
-        Ok(Self { address, zone, _tasks: tasks })
-    }
-
-    /// Returns the text of a pod's `/etc/resolv.conf`.
-    #[must_use]
-    pub fn resolv_conf(&self) -> String {
-        let search = "shop.svc.cluster.local svc.cluster.local cluster.local";
-        format!("nameserver {}\nsearch {search}\noptions ndots:5 timeout:1 attempts:1\n", self.address.ip())
+        Self { address, zone, _tasks: tasks }
     }
 
     /// Sets the pods.
@@ -95,22 +70,6 @@ impl NameServer {
     /// Adds an SRV record `_grpc._tcp` whose target is the name.
     pub fn publish_service(&self, port: u16) {
         self.zone.send_modify(|zone| zone.service = Some(port));
-    }
-
-    /// Waits until the server has sent an NXDOMAIN response.
-    pub async fn wait_for_nxdomain(&self) {
-        self.until("an NXDOMAIN response", |zone| zone.unknown > 0).await;
-    }
-
-    /// Waits until a client has sent a query over TCP.
-    pub async fn wait_for_tcp_query(&self) {
-        self.until("a query over TCP", |zone| zone.by_tcp > 0).await;
-    }
-
-    async fn until(&self, reason: &str, fact: impl FnMut(&Zone) -> bool) {
-        let mut zone = self.zone.subscribe();
-        let waited = tokio::time::timeout(Duration::from_secs(20), zone.wait_for(fact)).await;
-        assert!(waited.is_ok(), "timed out waiting for {reason}");
     }
 }
 
@@ -130,7 +89,6 @@ async fn serve_udp(socket: UdpSocket, zone: watch::Sender<Zone>) {
 async fn serve_tcp(listener: TcpListener, zone: watch::Sender<Zone>) {
     let mut clients = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
-        zone.send_modify(|zone| zone.by_tcp += 1);
         clients.spawn(serve_client(stream, zone.clone()));
     }
 }
@@ -181,7 +139,6 @@ fn answer(zone: &watch::Sender<Zone>, question: &[u8]) -> Option<(Message, usize
         answer.add_answers(records.map(|data| Record::from_rdata(query.name().clone(), TTL, data)));
     } else {
         answer.metadata.response_code = ResponseCode::NXDomain;
-        zone.send_modify(|zone| zone.unknown += 1);
     }
     // Negative responses carry an SOA record, which determines how long they may be cached.
     if answer.answers.is_empty() {

@@ -2,18 +2,16 @@
 //!
 //! ```text
 //! Fleet ─ start, kill, freeze, restart ─▶ processes ─ log ─▶ one file each, printed when a test fails
-//!   ├─ until(reason, fact) ◀─ Admin.Watch ── ┤
-//!   └─ terms: leader of the term ◀───────────┘
+//!   └─ until(reason, fact) ◀─ Admin.Watch ── ┘
 //! ```
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     fs::{self, File},
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
-    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -24,7 +22,6 @@ use outpost_proto::admin::v1::{
 use tempfile::TempDir;
 use tokio::{
     process::{Child, Command},
-    task::JoinSet,
     time::{Instant, sleep, timeout, timeout_at},
 };
 use tonic::{
@@ -50,8 +47,6 @@ pub struct Process {
     pub admin: SocketAddr,
     /// The address for node-to-node traffic.
     pub cluster: SocketAddr,
-    /// The data directory. Empty for a node without one.
-    pub data_dir: PathBuf,
     log: PathBuf,
     /// Overrides the binary for this node, for example to run an earlier version.
     pub program: Option<PathBuf>,
@@ -86,19 +81,6 @@ impl Process {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// Returns the Raft ID stored in the node's data directory.
-    ///
-    /// # Panics
-    /// Panics if the node has no data directory.
-    #[must_use]
-    pub fn raft_id(&self) -> u64 {
-        let path = self.data_dir.join("identity.json");
-        let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        let digits = text.split("\"raft_id\":").nth(1).unwrap_or_default().trim_start();
-        let digits: String = digits.chars().take_while(char::is_ascii_digit).collect();
-        digits.parse().unwrap_or_else(|_| panic!("no raft_id in {text}"))
-    }
-
     /// Returns the resident memory of the process, in bytes.
     ///
     /// # Panics
@@ -120,6 +102,13 @@ impl Process {
     pub fn starve(&self, percent: u32) -> CpuLimit {
         CpuLimit::new(self.pid(), percent)
             .unwrap_or_else(|error| lacks("the cgroup CPU controller", &error.to_string()))
+    }
+
+    /// Returns `true` if `/proc` shows a thread that is neither suspended nor dead.
+    fn has_active_thread(&self) -> bool {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid())).into_iter().flatten().flatten();
+        let mut statuses = threads.filter_map(|thread| fs::read_to_string(thread.path().join("status")).ok());
+        statuses.any(|status| !status.contains("State:\tT") && !status.contains("State:\tZ"))
     }
 
     fn signal(&self, name: &str) {
@@ -178,15 +167,13 @@ pub struct Fleet {
     /// Fleet-wide settings, applied before each node's own settings.
     settings: Vec<String>,
     nodes: Vec<Process>,
-    terms: Arc<Mutex<BTreeMap<u64, BTreeSet<String>>>>,
-    watching: JoinSet<()>,
     dir: TempDir,
 }
 
 impl Fleet {
     /// Creates `count` nodes named `node-1`, `node-2` and so on, without starting them.
     ///
-    /// The first three nodes are the initial voters. In a smaller fleet, only the first node is.
+    /// The nodes share the SQLite file `store.db` in [`Fleet::dir`], unless `settings` include another `store.url`.
     ///
     /// # Panics
     /// Panics if no ports are available or the files cannot be written.
@@ -211,7 +198,6 @@ impl Fleet {
                 ingress: SocketAddr::new(ip, ingress),
                 admin: SocketAddr::new(ip, admin),
                 cluster: SocketAddr::new(ip, cluster),
-                data_dir: dir.path().join(&name),
                 log: dir.path().join(format!("{name}.log")),
                 program: None,
                 wrapper: Vec::new(),
@@ -225,8 +211,6 @@ impl Fleet {
             program: program.into(),
             settings: settings.iter().map(ToString::to_string).collect(),
             nodes: nodes.collect(),
-            terms: Arc::default(),
-            watching: JoinSet::new(),
             dir,
         }
     }
@@ -295,28 +279,24 @@ impl Fleet {
         command.args(&words[1..]).env_clear().current_dir(self.dir.path());
         // Keep `PATH` so that wrappers such as `ip` can be found.
         command.env("PATH", std::env::var_os("PATH").unwrap_or_default());
-        let quoted = |texts: Vec<String>| texts.iter().map(|text| format!("\"{text}\"")).collect::<Vec<_>>().join(", ");
-        let seeds = quoted(self.nodes.iter().map(|node| node.cluster.to_string()).collect());
-        let first = if self.nodes.len() < 3 { 1 } else { 3 };
-        let voters = quoted(self.nodes.iter().take(first).map(|node| node.name.clone()).collect());
         // Without certificates, the admin API accepts only local connections.
         let local = if node.admin.ip().is_loopback() { node.admin.ip() } else { Ipv4Addr::LOCALHOST.into() };
         let admin = SocketAddr::new(local, node.admin.port());
         command.args(["--listen", &node.ingress.to_string(), "--admin-listen", &admin.to_string()]);
-        if !node.data_dir.as_os_str().is_empty() {
-            command.args(["--set", &format!("node.data_dir={}", node.data_dir.display())]);
-        }
         let common = [
             format!("node.name={}", node.name),
             format!("cluster.listen={}", node.cluster),
-            format!("cluster.seeds=[{seeds}]"),
-            format!("cluster.initial_voters=[{voters}]"),
+            format!("store.url=sqlite:{}", self.sqlite_file().display()),
         ];
         for setting in common.iter().chain(&self.settings).chain(&node.settings) {
             command.args(["--set", setting]);
         }
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(self.log_of(index)).kill_on_drop(true);
         command
+    }
+
+    fn sqlite_file(&self) -> PathBuf {
+        self.dir.path().join("store.db")
     }
 
     fn log_of(&self, index: usize) -> File {
@@ -339,7 +319,6 @@ impl Fleet {
         assert!(node.child.is_none(), "{} is already running", node.name);
         node.since = started;
         node.child = Some(child.unwrap_or_else(|error| panic!("{}: {error}", node.name)));
-        self.watching.spawn(note_leaders(node.admin, Arc::clone(&self.terms)));
     }
 
     /// Kills a process and waits for it to exit.
@@ -355,8 +334,17 @@ impl Fleet {
     }
 
     /// Suspends a process, as if its machine had paused.
+    ///
+    /// # Panics
+    /// Panics if the fleet's SQLite file exists and cannot be locked.
     pub fn freeze(&self, index: usize) {
-        self.nodes[index].signal("STOP");
+        // A process that is suspended during a write would lock all other nodes out of the file.
+        let _lock = self.sqlite_file().exists().then(|| lock_sqlite(&self.sqlite_file()));
+        let node = &self.nodes[index];
+        node.signal("STOP");
+        while node.has_active_thread() {
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     /// Resumes a suspended process.
@@ -374,16 +362,6 @@ impl Fleet {
         let ended = timeout(limit, child.wait()).await;
         let ended = ended.unwrap_or_else(|_| panic!("{} did not exit within {limit:?}:\n{}", node.name, node.log()));
         ended.unwrap_or_else(|error| panic!("{}: {error}", node.name))
-    }
-
-    /// Removes the data directory of a stopped node.
-    ///
-    /// # Panics
-    /// Panics if the node is running or the files cannot be removed.
-    pub fn wipe(&self, index: usize) {
-        let node = &self.nodes[index];
-        assert!(node.child.is_none(), "{} is still running", node.name);
-        fs::remove_dir_all(&node.data_dir).unwrap_or_else(|error| panic!("{}: {error}", node.name));
     }
 
     /// Returns a temporary directory that is deleted when the fleet is dropped.
@@ -447,18 +425,6 @@ impl Fleet {
             sleep(Duration::from_millis(20)).await;
         }
     }
-
-    /// Checks that no term had two leaders in any node's view.
-    ///
-    /// # Panics
-    /// Panics if a term had two leaders.
-    pub fn assert_one_leader_per_term(&self) {
-        let terms = self.terms.lock().unwrap_or_else(PoisonError::into_inner);
-        assert!(!terms.is_empty(), "no leader was observed");
-        for (term, leaders) in terms.iter() {
-            assert!(leaders.len() == 1, "term {term} had {} leaders: {leaders:?}", leaders.len());
-        }
-    }
 }
 
 impl Drop for Fleet {
@@ -477,6 +443,14 @@ impl Drop for Fleet {
             eprintln!("---- node logs and data are preserved in {}", self.dir.path().display());
         }
     }
+}
+
+/// Takes the write lock of a SQLite file, and holds it until the connection is dropped.
+fn lock_sqlite(path: &Path) -> rusqlite::Connection {
+    let connection = rusqlite::Connection::open(path).expect("failed to open the store");
+    connection.busy_timeout(START).expect("failed to set the busy timeout");
+    connection.execute_batch("BEGIN IMMEDIATE").expect("failed to lock the store");
+    connection
 }
 
 /// Polls the cluster through one node until its view satisfies `fact`.
@@ -555,23 +529,6 @@ async fn events(admin: SocketAddr, module: &str, after: u64) -> Result<Vec<Event
     Ok(events)
 }
 
-/// Records the leader of each term that a node's views show.
-async fn note_leaders(admin: SocketAddr, terms: Arc<Mutex<BTreeMap<u64, BTreeSet<String>>>>) {
-    loop {
-        if let Ok(views) = AdminClient::new(connect_lazily(admin)).watch(WatchRequest {}).await {
-            let mut views = views.into_inner();
-            while let Ok(Some(view)) = views.message().await {
-                if let Some(leader) = view.voters.iter().find(|voter| voter.state == "leader") {
-                    let leader = format!("{} ({})", leader.node, leader.raft_id);
-                    let mut terms = terms.lock().unwrap_or_else(PoisonError::into_inner);
-                    terms.entry(view.term).or_default().insert(leader);
-                }
-            }
-        }
-        sleep(Duration::from_millis(100)).await;
-    }
-}
-
 /// Returns the names of the ready nodes.
 #[must_use]
 pub fn ready_nodes(view: &Cluster) -> BTreeSet<&str> {
@@ -605,21 +562,19 @@ pub fn owner<'a>(view: &'a Cluster, name: &str) -> Option<&'a str> {
 
 /// Formats a short summary of a cluster view.
 fn brief(view: &Cluster) -> String {
-    let nodes = view.nodes.iter().map(|node| format!("{} {} {}", node.name, node.state, node.role));
-    let voters = view.voters.iter().map(|voter| format!("{} ({}) {}", voter.node, voter.raft_id, voter.state));
+    let nodes = view.nodes.iter().map(|node| format!("{} {}", node.name, node.state));
     let modules = view.modules.iter().map(|module| {
         let hosts: Vec<String> = module.hosts.iter().map(|host| format!("{} {}", host.node, host.state)).collect();
         format!("{} {} on [{}] {:?}", module.name, module.state, hosts.join(", "), module.problems)
     });
     let list = |texts: &mut dyn Iterator<Item = String>| texts.collect::<Vec<_>>().join("; ");
     format!(
-        "leader {:?} in term {}, index {}, placement {}\n  nodes: {}\n  voters: {}\n  modules: {}",
+        "leader {:?}, index {}, placement {}\n  nodes: {}\n  modules: {}\n  problems: {:?}",
         view.leader,
-        view.term,
         view.index,
         view.placement,
         list(&mut { nodes }),
-        list(&mut { voters }),
         list(&mut { modules }),
+        view.problems,
     )
 }

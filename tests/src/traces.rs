@@ -26,7 +26,6 @@ pub fn traced<T>(message: T, flags: &str) -> Request<T> {
 /// Returns a setup whose nodes export their spans to `collector`.
 pub fn exporting(count: usize, collector: &Collector, sampler: &str) -> Setup {
     nodes(count)
-        .set("store.url", "sqlite:{dir}/store.db")
         .set("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("http://{}", collector.address))
         .set("OTEL_TRACES_SAMPLER", sampler)
 }

@@ -10,6 +10,7 @@ use futures_util::{
 use outpost::{AsKey as _, ConfigSources, Node};
 use outpost_proto::admin::v1::{ClusterModule, DrainRequest, MoveRequest, admin_client::AdminClient};
 use outpost_tests::measure::{Process, connect, drive, median, quantile, runtime};
+use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 
@@ -18,7 +19,7 @@ use super::{
     app::{PlainHandle, SHARDS, ScoreHandle, add, app, player},
 };
 use crate::{
-    nodes::until,
+    nodes::{store_in, until},
     plan::Plan,
     report::{Report, hundredths, tenths, whole},
     rounds::{median_of, progress},
@@ -26,11 +27,10 @@ use crate::{
     targets::Target,
 };
 
-/// Runs node `there`. `setup` has the form `SEED_ADDRESS SHARD_COUNT`.
+/// Runs node `there`. `setup` has the form `STORE_URL SHARD_COUNT`.
 pub(crate) fn serve(setup: &str) {
-    let (seed, shards) = setup.split_once(' ').expect("expected two space-separated arguments");
-    let sources =
-        ConfigSources::on_free_ports().set("node.name", "there").set("cluster.seeds", &format!("[\"{seed}\"]"));
+    let (store, shards) = setup.split_once(' ').expect("expected two space-separated arguments");
+    let sources = ConfigSources::on_free_ports().set("node.name", "there").set("store.url", store);
     let app = app(shards.parse().expect("invalid number"));
     runtime(1).block_on(async { served::announce(app.start(&sources).await.expect("failed to start node")).await });
 }
@@ -40,6 +40,8 @@ struct LocalNode {
     scores: ScoreHandle,
     admin: AdminClient<Channel>,
     shards: u16,
+    /// Directory of the store.
+    dir: TempDir,
 }
 
 impl LocalNode {
@@ -48,15 +50,16 @@ impl LocalNode {
     }
 
     async fn with_shards(balances: bool, shards: u16) -> Self {
-        let sources = ConfigSources::on_free_ports().set("node.name", "here");
+        let dir = tempfile::tempdir().expect("failed to create temporary directory");
+        let sources = ConfigSources::on_free_ports().set("node.name", "here").set("store.url", &store_in(dir.path()));
         let sources = if balances { sources } else { sources.set("cluster.max_rebalance_moves", "0") };
         let node = app(shards).start(&sources).await.expect("failed to start node");
         let admin = AdminClient::new(connect(node.admin_address().expect("the admin API should be enabled")).await);
-        Self { scores: node.handle().expect("failed to get module handle"), node, admin, shards }
+        Self { scores: node.handle().expect("failed to get module handle"), node, admin, shards, dir }
     }
 
     async fn start_there(&self) -> Process {
-        let setup = format!("shards {} {}", self.node.cluster_address(), self.shards);
+        let setup = format!("shards {} {}", store_in(self.dir.path()), self.shards);
         let there = tokio::task::spawn_blocking(move || Process::serving(&setup, None).0)
             .await
             .expect("failed to start the second node");

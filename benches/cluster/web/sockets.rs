@@ -20,6 +20,7 @@ use tokio::{
 
 use crate::{
     http_client::Client,
+    nodes::store_in,
     plan::Plan,
     report::{Cell, Report, hundredths, tenths, whole},
     rounds::{median_of, progress, ratio, rotation},
@@ -102,14 +103,15 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
 
 /// Starts the given number of nodes, or plain axum if `nodes` is zero. Returns each process with its client-facing
 /// address.
-fn start(nodes: usize) -> Vec<(Process, SocketAddr)> {
-    let (first, addresses) = Process::serving(if nodes == 0 { "web axum" } else { "web node -" }, None);
-    let others = (1..nodes).map(|_| Process::serving(&format!("web node {}", addresses[1]), None));
-    others.map(|(process, own)| (process, own[0])).chain([(first, addresses[0])]).collect()
+fn start(nodes: usize, store: &str) -> Vec<(Process, SocketAddr)> {
+    let server = if nodes == 0 { "web axum".to_owned() } else { format!("web node {store}") };
+    let servers = (0..nodes.max(1)).map(|_| Process::serving(&server, None));
+    servers.map(|(process, addresses)| (process, addresses[0])).collect()
 }
 
 async fn measure(nodes: usize) -> Round {
-    let servers = start(nodes);
+    let dir = tempfile::tempdir().expect("failed to create temporary directory");
+    let servers = start(nodes, &store_in(dir.path()));
     let send = async |cents: u64| {
         let mut client = Client::connect(servers[0].1, &format!("POST /send/all/{cents}"), "", "").await;
         let started_at = Instant::now();

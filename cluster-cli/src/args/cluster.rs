@@ -1,12 +1,10 @@
 //! Subcommands of `outpost cluster`.
 
-use std::str::FromStr;
-
 use clap::{Args, Subcommand};
 
 use super::{
     call::TlsArgs,
-    common::{ChangeArgs, DataOutput, NodeArgs, WaitArgs},
+    common::{ChangeArgs, DataOutput, NodeArgs},
     with_codes,
 };
 
@@ -14,7 +12,6 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   outpost cluster log -f
   outpost cluster audit verify
-  outpost cluster voters set 3
   outpost cluster check-compat ../last/proto proto";
 
 #[derive(Debug, Subcommand)]
@@ -25,18 +22,17 @@ pub(crate) enum ClusterCommand {
     /// Print or verify the audit log of changes made by operators.
     #[command(after_help = with_codes(AUDIT_EXAMPLES))]
     Audit(AuditArgs),
-    /// List the nodes that vote on placement, or set their number.
-    #[command(after_help = with_codes(VOTERS_EXAMPLES))]
-    Voters(VotersArgs),
     /// Check whether two versions of a program can run in the same cluster.
     ///
     /// Each version must be able to read the messages that the other one writes. If not, the command reports the
     /// incompatible fields, methods and enum values, and exits with code 1.
     #[command(after_help = with_codes(COMPAT_EXAMPLES))]
     CheckCompat(CompatArgs),
-    /// Switch all durable modules to the data in another store.
+    /// Declare that a node's copy of the store has the valid data.
     ///
-    /// No data is copied.
+    /// Use this if `outpost status` reports that the store was abandoned as a clone or a former primary, and send it to a
+    /// node that uses the copy you want to keep. No data is copied: changes that only exist in the other copy are lost,
+    /// and the nodes that use it stop serving exclusive modules.
     #[command(after_help = with_codes(ADOPT_STORE_EXAMPLES))]
     AdoptStore(AdoptStoreArgs),
 }
@@ -96,58 +92,6 @@ pub(crate) enum AuditCommand {
     },
 }
 
-const VOTERS_EXAMPLES: &str = "\
-Examples:
-  outpost cluster voters
-  outpost cluster voters set 3";
-
-#[derive(Debug, Args)]
-pub(crate) struct VotersArgs {
-    #[command(subcommand)]
-    pub(crate) command: Option<VotersCommand>,
-    #[command(flatten)]
-    pub(crate) node: NodeArgs,
-    /// Output format.
-    #[arg(short, long, value_enum, default_value_t, global = true)]
-    pub(crate) output: DataOutput,
-}
-
-const SET_VOTERS_EXAMPLES: &str = "\
-Examples:
-  outpost cluster voters set 3
-  outpost cluster voters set auto  # Let the cluster choose";
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum VotersCommand {
-    /// Set the number of nodes that vote on placement.
-    #[command(after_help = with_codes(SET_VOTERS_EXAMPLES))]
-    Set {
-        /// Number of voters: 1, 3, 5 or auto.
-        count: VoterCount,
-        /// Author to record in the cluster log. Defaults to USER@HOST.
-        #[arg(long, value_name = "NAME")]
-        author: Option<String>,
-        #[command(flatten)]
-        wait: WaitArgs,
-    },
-}
-
-/// A number of voters. As in the admin API, 0 lets the cluster choose.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct VoterCount(pub(crate) u32);
-
-impl FromStr for VoterCount {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match text {
-            "auto" => Ok(Self(0)),
-            "1" | "3" | "5" => Ok(Self(text.parse().unwrap_or(1))),
-            _ => Err("expected 1, 3, 5 or auto; an even number tolerates no more failures than one voter fewer"),
-        }
-    }
-}
-
 const COMPAT_EXAMPLES: &str = "\
 Examples:
   git worktree add ../last v1.4.0
@@ -174,16 +118,11 @@ pub(crate) struct CompatArgs {
 
 const ADOPT_STORE_EXAMPLES: &str = "\
 Examples:
-  outpost module describe wallets  # Find the ID of the store that each node connects to
-  outpost cluster adopt-store 9b1d04c7e2a35f68d0c4e1f29d8b73aa";
+  outpost status --node 10.0.0.5:7001  # Check which store this node uses
+  outpost cluster adopt-store --node 10.0.0.5:7001";
 
 #[derive(Debug, Args)]
 pub(crate) struct AdoptStoreArgs {
-    /// Store ID, or the instance of a copy of the store, as shown by `outpost module describe`.
-    pub(crate) id: String,
-    /// Switch even if events or one-way calls are pending or can't be counted. They will never be delivered.
-    #[arg(long)]
-    pub(crate) leave_pending: bool,
     #[command(flatten)]
     pub(crate) change: ChangeArgs,
 }

@@ -57,7 +57,7 @@ const SET_EXAMPLES: &str = "\
 Examples:
   outpost context set shop --kubernetes deployment/shop --secret-file shop.secret
   outpost context set prod --node 10.0.0.5:7001 --certificate alice.pem --key alice.key --ca ca.pem
-  outpost context set stage --kubernetes statefulset/shop --namespace shop \\
+  outpost context set stage --kubernetes deployment/shop --namespace shop \\
       --certificate alice.pem --key alice.key --ca ca.pem
   outpost context set ci --node 10.0.0.5:7001 --ca ca.pem --cluster shop --token-file ci.token";
 
@@ -68,7 +68,7 @@ pub(crate) struct ContextSetArgs {
     /// Admin API address (`admin.listen`) of a node.
     #[arg(long, value_name = "ADDRESS", value_parser = node_address, required_unless_present = "kubernetes")]
     pub(crate) node: Option<Address>,
-    /// Connect through `kubectl port-forward` to this target, such as statefulset/shop.
+    /// Connect through `kubectl port-forward` to this target, such as deployment/shop.
     #[arg(long, value_name = "TARGET", conflicts_with = "node")]
     pub(crate) kubernetes: Option<String>,
     /// Kubernetes namespace. Defaults to the namespace of the kubectl context.

@@ -47,8 +47,7 @@ pub(crate) struct DevArgs {
     /// Number of nodes to start.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=32))]
     pub(crate) nodes: u16,
-    /// Data directory, with a subdirectory for each node. Data persists between runs; delete the directory to start
-    /// fresh.
+    /// Directory for the store and the cluster secret. Data persists between runs; delete the directory to start fresh.
     #[arg(long, value_name = "DIR", default_value = ".outpost-dev")]
     pub(crate) dir: PathBuf,
     /// Client port. The admin API uses the next port, and each node gets its own ports in steps of 10. Ports in use are

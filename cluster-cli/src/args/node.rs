@@ -26,7 +26,7 @@ pub(crate) enum NodeCommand {
     /// Allow modules on a node again after `cordon` or `drain`.
     #[command(after_help = with_codes(UNCORDON_EXAMPLES))]
     Uncordon(CordonArgs),
-    /// Cordon a node and move its modules and its vote to other nodes.
+    /// Cordon a node and move its modules to other nodes.
     ///
     /// The node keeps running. The command exits with code 0 once everything that can move has left the node. If a
     /// module would lose its state, it asks for confirmation first; without a terminal, pass --discard-state.

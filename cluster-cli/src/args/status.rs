@@ -23,7 +23,7 @@ pub(crate) struct StatusArgs {
     /// Show only the node that the CLI connects to.
     #[arg(long)]
     pub(crate) local: bool,
-    /// Exit with code 7 if the cluster has a problem, a module is not serving, or a node has yet to become a voter.
+    /// Exit with code 7 if the cluster has a problem, a module is not serving, or a node is not ready yet.
     #[arg(long, conflicts_with = "local")]
     pub(crate) check: bool,
     /// With --check, ignore problems with stored data, such as unfinished indexes, backlogs and dead letters.

@@ -59,8 +59,9 @@ pub(super) fn cluster(snapshot @ ClusterSnapshot { cluster, rates, .. }: &Cluste
         .max_by(|a, b| a.1.attributable_time().total_cmp(&b.1.attributable_time()))
         .filter(|(_, profile)| profile.attributable_time() > 0.0);
     let nodes = cluster.nodes.iter().filter(|it| it.state != "left" && !cluster.crashed.contains(&it.name)).map(|it| {
-        json!({"name": it.name, "state": it.state, "role": it.role, "cordoned": it.cordoned, "version": it.version,
-            "modules": it.modules.len(), "cpu": rates.cpu.get(&it.name), "sockets": rates.sockets.get(&it.name)})
+        json!({"name": it.name, "state": it.state, "is_leader": it.name == cluster.leader, "cordoned": it.cordoned,
+            "version": it.version, "modules": it.modules.len(), "cpu": rates.cpu.get(&it.name),
+            "sockets": rates.sockets.get(&it.name)})
     });
     let modules = cluster.modules.iter().map(|it| {
         json!({"name": it.name, "kind": it.kind, "state": it.state, "hosts": hosts(it), "problems": problems(it), "profile": profiles.get(&*it.name)})

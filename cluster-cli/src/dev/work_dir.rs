@@ -2,7 +2,6 @@
 
 use std::{
     fs::{self, File, TryLockError},
-    io,
     path::{Path, PathBuf},
 };
 
@@ -12,14 +11,14 @@ use crate::{error::dev::DevError, files};
 
 /// Name prefix of the temporary directories that hold copies of the binary.
 pub(super) const BUILD: &str = ".outpost-build-";
-/// Name of the file in which a node persists its peers' addresses.
-const ADDRESSES: &str = "members.json";
+/// Name of the SQLite file that the nodes share.
+pub(super) const STORE: &str = "store.db";
 
 #[derive(Debug)]
 pub(super) struct WorkDir {
     pub(super) path: String,
-    /// Names of the nodes that have data from a previous run.
-    pub(super) known_nodes: Vec<String>,
+    /// Whether the directory had no store when it was opened.
+    pub(super) is_new: bool,
     lock: File,
 }
 
@@ -40,23 +39,29 @@ impl WorkDir {
             Err(TryLockError::WouldBlock) => return Err(DevError::DirInUse { path }),
             Err(TryLockError::Error(error)) => return Err(failed(error)),
         }
-        for build in names(dir, BUILD) {
+        for build in builds(dir) {
             // Failure is harmless, since a leftover copy only wastes disk space.
-            fs::remove_dir_all(dir.join(build)).ok();
+            fs::remove_dir_all(build).ok();
         }
-        let known_nodes = names(dir, "node-");
-        for node in &known_nodes {
-            forget_addresses(&dir.join(node)).map_err(failed)?;
-        }
-        Ok(Self { path, known_nodes, lock })
+        Ok(Self { path, is_new: !dir.join(STORE).exists(), lock })
     }
 
-    /// Generates the cluster secret for this run. The nodes' data doesn't depend on it.
+    /// Returns the cluster secret, generating it on first use.
+    ///
+    /// The secret outlives the run, because a PostgreSQL store only admits nodes that have the same one as before. A
+    /// copy of the directory gets a new secret, so that its nodes cannot talk to those of the original.
     pub(super) fn secret(&self) -> Result<SecretFile, DevError> {
         let path = Path::new(&self.path).join("cluster.secret");
+        let origin = Path::new(&self.path).join("cluster.secret.origin");
+        if fs::read_to_string(&origin).is_ok_and(|origin| origin == self.path)
+            && let Ok(value) = fs::read_to_string(&path)
+        {
+            return Ok(SecretFile { path, value });
+        }
+        let failed = |error| DevError::Dir { path: self.path.clone().into(), error };
         let value = ClusterSecret::render(rand::random());
-        files::replace(&path, value.as_bytes())
-            .map_err(|error| DevError::Dir { path: self.path.clone().into(), error })?;
+        files::replace(&path, value.as_bytes()).map_err(failed)?;
+        files::replace(&origin, self.path.as_bytes()).map_err(failed)?;
         Ok(SecretFile { path, value })
     }
 
@@ -74,24 +79,10 @@ pub(super) fn absolute(dir: &Path) -> Result<String, DevError> {
     path.into_os_string().into_string().map_err(|path| DevError::Path { path: path.into() })
 }
 
-/// Deletes a node's saved peer addresses, so that it only contacts its seeds.
-///
-/// If the project directory was copied, the saved addresses point to the original cluster, whose nodes would mistake
-/// the copies for their own replacements.
-fn forget_addresses(data_dir: &Path) -> io::Result<()> {
-    match fs::remove_file(data_dir.join(ADDRESSES)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
-    }
-}
-
-/// Returns the sorted names of the subdirectories that start with `prefix`.
-fn names(dir: &Path, prefix: &str) -> Vec<String> {
-    let dirs = fs::read_dir(dir).into_iter().flatten().flatten().filter(|entry| entry.path().is_dir());
-    let names = dirs.filter_map(|entry| entry.file_name().into_string().ok());
-    let mut names: Vec<String> = names.filter(|name| name.starts_with(prefix)).collect();
-    names.sort();
-    names
+/// Returns the subdirectories that hold copies of the binary.
+fn builds(dir: &Path) -> impl Iterator<Item = PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(BUILD)).map(|entry| entry.path())
 }
 
 #[cfg(test)]
@@ -101,15 +92,26 @@ mod tests {
     #[test]
     fn open_locks_directory_and_removes_stale_files() {
         let dir = tempfile::tempdir().unwrap();
-        let files = ["node-1/members.json", "node-1/log", ".outpost-build-AbC123/shop", "build-tools/notes"];
+        let files = [STORE, ".outpost-build-AbC123/shop", "build-tools/notes"];
         let files = files.map(|file| dir.path().join(file));
         for file in &files {
             fs::create_dir_all(file.parent().unwrap()).unwrap();
             fs::write(file, "").unwrap();
         }
         let first = WorkDir::open(dir.path()).unwrap();
-        assert_eq!(first.known_nodes, ["node-1"]);
-        assert_eq!(files.map(|file| file.exists()), [false, true, false, true]);
+        assert!(!first.is_new);
+        assert_eq!(files.map(|file| file.exists()), [true, false, true]);
         assert!(matches!(WorkDir::open(dir.path()), Err(DevError::DirInUse { .. })));
+    }
+
+    #[test]
+    fn secret_is_reused_by_later_runs_but_not_by_a_copy() {
+        let secret = |dir: &Path| WorkDir::open(dir).unwrap().secret().unwrap().value;
+        let [dir, copy] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        assert_eq!(secret(dir.path()), secret(dir.path()));
+        for file in fs::read_dir(&dir).unwrap().flatten() {
+            fs::copy(file.path(), copy.path().join(file.file_name())).unwrap();
+        }
+        assert_ne!(secret(dir.path()), secret(copy.path()));
     }
 }

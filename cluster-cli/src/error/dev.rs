@@ -27,8 +27,8 @@ pub(crate) enum DevError {
     #[error("build failed")]
     BuildFailed,
     #[error(
-        "failed to copy `{}` to the data directory: {error}; free up disk space, or choose a different directory with \
-         --dir", path.display())]
+        "failed to copy `{}` to the cluster's directory: {error}; free up disk space, or choose a different directory \
+         with --dir", path.display())]
     Copy { path: PathBuf, error: io::Error },
     #[error("could not find five consecutive free ports at or above {from}; choose a different --base-port")]
     NoPorts { from: u16 },
@@ -38,7 +38,7 @@ pub(crate) enum DevError {
     Dir { path: PathBuf, error: io::Error },
     #[error(
         "`{path}` is in use by another `outpost dev`; stop it, or choose a different directory with --dir\n  if it \
-         was killed, its nodes may still be running; stop them with: pkill -f '{path}/node-'"
+         was killed, its nodes may still be running; stop them with: pkill -f '{path}/store.db'"
     )]
     DirInUse { path: String },
     #[error("path `{}` cannot be used in node settings because it is not valid UTF-8", path.display())]

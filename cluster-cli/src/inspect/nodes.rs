@@ -26,14 +26,13 @@ pub(super) fn listed(cluster: &Cluster) -> impl Iterator<Item = &ClusterNode> {
 }
 
 fn narrow<'a>(nodes: impl Iterator<Item = &'a ClusterNode>) -> String {
-    table(["NAME", "STATE", "ROLE", "VERSION", "INGRESS", "MODULES", "LABELS", "CALLS"], nodes.map(columns))
+    table(["NAME", "STATE", "VERSION", "INGRESS", "MODULES", "LABELS", "CALLS"], nodes.map(columns))
 }
 
 fn wide<'a>(nodes: impl Iterator<Item = &'a ClusterNode>) -> String {
-    const HEADER: [&str; 14] = [
+    const HEADER: [&str; 12] = [
         "NAME",
         "STATE",
-        "ROLE",
         "VERSION",
         "INGRESS",
         "MODULES",
@@ -42,19 +41,16 @@ fn wide<'a>(nodes: impl Iterator<Item = &'a ClusterNode>) -> String {
         "CONNECTIONS",
         "CLUSTER",
         "ADMIN",
-        "PERSISTENT",
         "GENERATION",
         "PROTOCOL",
     ];
     let rows = nodes.map(|node| {
-        let [name, state, role, version, ingress, _, _, calls] = columns(node);
+        let [name, state, version, ingress, _, _, calls] = columns(node);
         let labels = labels(node, true);
-        let disk = if node.persistent { "yes" } else { "no" }.to_owned();
         let modules = list(&node.modules);
         [
             name,
             state,
-            role,
             version,
             ingress,
             modules,
@@ -63,7 +59,6 @@ fn wide<'a>(nodes: impl Iterator<Item = &'a ClusterNode>) -> String {
             node.connections.to_string(),
             dash(&node.address),
             dash(&node.admin),
-            disk,
             node.generation.to_string(),
             node.protocol.to_string(),
         ]
@@ -79,12 +74,11 @@ fn labels(node: &ClusterNode, all: bool) -> String {
     list(&labels)
 }
 
-fn columns(node: &ClusterNode) -> [String; 8] {
+fn columns(node: &ClusterNode) -> [String; 7] {
     let tls = if node.tls { ", TLS" } else { "" };
     [
         node.name.clone(),
         state(node),
-        dash(&node.role),
         dash(&node.version),
         dash(&format!("{}{tls}", node.ingress)),
         node.modules.len().to_string(),
@@ -125,21 +119,19 @@ mod tests {
             name: "node-1".to_owned(),
             state: "ready".to_owned(),
             cordoned: true,
-            role: "leader".to_owned(),
             version: "1.2.3".to_owned(),
             ingress: "127.0.0.1:7000".to_owned(),
             admin: "127.0.0.1:7001".to_owned(),
             labels: [("zone", "b"), ("disk", "ssd")].map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
             modules: vec!["cart".to_owned(), "orders".to_owned()],
             calls_in_flight: 3,
-            persistent: true,
             protocol: 7,
             ..ClusterNode::default()
         };
         let nodes = [node];
         assert_eq!(
             narrow(nodes.iter()).lines().nth(1),
-            Some(" node-1  ready, cordoned  leader  1.2.3    127.0.0.1:7000  2        disk=ssd, zone=b  3")
+            Some(" node-1  ready, cordoned  1.2.3    127.0.0.1:7000  2        disk=ssd, zone=b  3")
         );
         let wide = wide(nodes.iter());
         let dead = |name: &str| ClusterNode { name: name.to_owned(), ..ClusterNode::default() };
@@ -156,7 +148,7 @@ mod tests {
         assert_eq!(crashed(&Cluster::default()), "");
         let drained = ClusterNode { drained: true, ..nodes[0].clone() };
         assert_eq!(state(&drained), "ready, drained");
-        assert!(wide.contains("cart, orders") && wide.contains("127.0.0.1:7001  yes"), "{wide}");
+        assert!(wide.contains("cart, orders") && wide.contains("127.0.0.1:7001"), "{wide}");
         let last_column: Vec<_> = wide.lines().filter_map(|line| line.split_whitespace().last()).collect();
         assert_eq!(last_column, ["PROTOCOL", "7"]);
     }

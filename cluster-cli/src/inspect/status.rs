@@ -13,9 +13,8 @@ use crate::{
     deliveries::pause,
     describe,
     error::CliError,
-    modify::voters,
     output::Output,
-    text::{count, dash, table, time},
+    text::{count, table, time},
 };
 
 /// Delay between attempts to reach a node that is still starting.
@@ -69,7 +68,6 @@ fn health_problem(cluster: &Cluster, is_rollout: bool, min_nodes: Option<usize>)
             state => return Some(format!("module `{}` is {state}", module.name)),
         }
     }
-    // Only ready nodes are expected to vote, so a starting node would otherwise hide a shortage of voters.
     if let Some(node) = cluster.nodes.iter().find(|node| matches!(node.state.as_str(), "joining" | "unready")) {
         return Some(format!("node `{}` is {}", node.name, node.state));
     }
@@ -79,21 +77,19 @@ fn health_problem(cluster: &Cluster, is_rollout: bool, min_nodes: Option<usize>)
     {
         return Some(format!("{}, but --min-nodes is {min_nodes}", count(ready, "ready node")));
     }
-    voters::shortage(cluster)
+    None
 }
 
 fn text(cluster: &Cluster) -> String {
     let leader = match cluster.leader.as_str() {
-        "" => "none (changes are blocked and this status may be stale)".to_owned(),
-        leader => format!("{leader} (term {})", cluster.term),
+        "" => "none (changes are blocked and this status may be stale)",
+        leader => leader,
     };
-    let voters: Vec<String> = cluster.voters.iter().map(|voter| format!("{} {}", voter.node, voter.state)).collect();
     let attributes = [
         ("application", cluster.application.clone()),
         ("cluster", if cluster.id.is_empty() { "not joined yet".to_owned() } else { cluster.id.clone() }),
-        ("leader", leader),
+        ("leader", leader.to_owned()),
         ("placement", format!("version {}, log index {}", cluster.placement, cluster.index)),
-        ("voters", dash(&voters.join(", "))),
         ("modules", tally(cluster.modules.iter().map(|module| module.state.as_str()))),
         ("nodes", tally(nodes::listed(cluster).map(|node| node.state.as_str()))),
     ];
@@ -101,9 +97,9 @@ fn text(cluster: &Cluster) -> String {
     // Every rolling deployment leaves such nodes behind. They are still counted above, and shown by `node list`.
     let rows = nodes::listed(cluster).filter(|node| node.state != "left").map(|node| {
         let modules = node.modules.len().to_string();
-        [node.name.clone(), nodes::state(node), dash(&node.role), modules, node.calls_in_flight.to_string()]
+        [node.name.clone(), nodes::state(node), modules, node.calls_in_flight.to_string()]
     });
-    let nodes = table(["NODE", "STATE", "ROLE", "MODULES", "CALLS"], rows);
+    let nodes = table(["NODE", "STATE", "MODULES", "CALLS"], rows);
     let mut text = format!("{attributes}\n{nodes}{}", nodes::crashed(cluster));
     let problems = &cluster.problems;
     if !problems.is_empty() {
@@ -119,7 +115,7 @@ fn text(cluster: &Cluster) -> String {
     if !lost.is_empty() {
         text += &format!("\nstate lost in the last 24 hours:\n{lost}");
     }
-    for note in cluster.notes.iter().chain(&voters::note(cluster)) {
+    for note in &cluster.notes {
         text += &format!("\nnote: {note}\n");
     }
     text
@@ -144,7 +140,7 @@ fn tally<'a>(states: impl Iterator<Item = &'a str>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use outpost_proto::admin::v1::{ClusterModule, ClusterNode, StateLoss, Voter};
+    use outpost_proto::admin::v1::{ClusterModule, ClusterNode, StateLoss};
 
     use super::*;
 
@@ -158,7 +154,6 @@ mod tests {
         let node = |name: &str, cordoned| ClusterNode {
             name: name.to_owned(),
             state: "ready".to_owned(),
-            role: "voter".to_owned(),
             cordoned,
             ..ClusterNode::default()
         };
@@ -169,14 +164,11 @@ mod tests {
         };
         let lost = StateLoss { at_ms: 1_700_000_000_000, text: "in-memory state on node-1 was lost".to_owned() };
         let links = ClusterModule { state_loss: Some(lost), ..module("links", "serving") };
-        let voter = Voter { node: "node-1".to_owned(), raft_id: 1, state: "leader".to_owned() };
         let cluster = Cluster {
             application: "shop".to_owned(),
             leader: "node-1".to_owned(),
-            term: 3,
             index: 128,
             placement: 4,
-            voters: vec![voter],
             nodes: vec![node("node-1", false), node("node-2", true)],
             modules: vec![links, module("cart", "serving"), module("orders", "unplaced")],
             problems: vec!["two nodes are named node-3".to_owned(), "orders: no node has zone = a".to_owned()],
@@ -185,19 +177,16 @@ mod tests {
         };
         let rendered = text(&cluster);
         for line in [
-            "leader        node-1 (term 3)",
+            "leader        node-1",
             "placement     version 4, log index 128",
-            "voters        node-1 leader",
             "modules       3: 2 serving, 1 unplaced",
             "nodes         2 ready",
-            " node-2  ready, cordoned  voter  0        0",
+            " node-2  ready, cordoned  0        0",
             "2 problems:",
             "note: the state of `old` is no longer used",
             "  orders: no node has zone = a",
             "state lost in the last 24 hours:",
             "  links: in-memory state on node-1 was lost (2023-11-14T22:13:20Z)",
-            "note: with only one voter, the placement log is not replicated; run at least 3 nodes with a data_dir for \
-             fault tolerance",
         ] {
             assert!(rendered.lines().any(|it| it == line), "expected line `{line}` in:\n{rendered}");
         }

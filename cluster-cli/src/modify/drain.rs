@@ -120,7 +120,6 @@ fn object(node: &str, changed: Changed, remaining: &DrainStatus, cancelled_calls
     let mut value = json!(changed);
     value["node"] = json!(node);
     value["done"] = json!(remaining.is_done());
-    value["is_voter"] = json!(remaining.vote.is_some() || remaining.remains_voter);
     value["remaining"] = json!(left);
     let cancelled_calls = cancelled_calls.iter().map(|(module, what)| json!({"module": module, "summary": what}));
     value["cancelled"] = cancelled_calls.collect();
@@ -129,14 +128,8 @@ fn object(node: &str, changed: Changed, remaining: &DrainStatus, cancelled_calls
 
 fn text(node: &str, remaining: &DrainStatus, cancelled_calls: &[CancelledCalls]) -> String {
     let mut text = match remaining.is_done() {
-        true if remaining.remains_voter => {
-            format!("{node} drained; it remains a voter because no other node can replace it\n")
-        }
         true => format!("{node} drained\n"),
-        false => {
-            let vote = if remaining.vote.is_some() { " and the voter role" } else { "" };
-            format!("draining {node}: {}{vote} remaining\n", count(remaining.leaving.len(), "module"))
-        }
+        false => format!("draining {node}: {} remaining\n", count(remaining.leaving.len(), "module")),
     };
     text.extend(cancelled_calls.iter().map(|(module, what)| format!("  {module}: {what}\n")));
     text
@@ -153,11 +146,10 @@ mod tests {
     }
 
     #[test]
-    fn drain_reports_remaining_modules_and_vote() {
+    fn drain_reports_remaining_modules() {
         assert_eq!(text("node-1", &DrainStatus::default(), &[]), "node-1 drained\n");
-        let started =
-            DrainStatus { leaving: vec![left("cart")], vote: Some("one of 3 voters".to_owned()), remains_voter: false };
-        assert_eq!(text("node-1", &started, &[]), "draining node-1: 1 module and the voter role remaining\n");
+        let started = DrainStatus { leaving: vec![left("cart")] };
+        assert_eq!(text("node-1", &started, &[]), "draining node-1: 1 module remaining\n");
         let rendered = object("node-1", Changed::default(), &started, &[]);
         assert_eq!((&rendered["done"], &rendered["remaining"][0]["module"]), (&json!(false), &json!("cart")));
     }

@@ -384,18 +384,17 @@ async fn context_connects_through_kubectl_port_forward() {
         output(command.env("PATH", &path).env("OUTPOST_CONTEXTS", &contexts).spawn().unwrap()).await
     };
     let set =
-        ["context", "set", "k", "--kubernetes", "statefulset/shop", "--namespace", "shop", "--kube-context", "kind"];
+        ["context", "set", "k", "--kubernetes", "deployment/shop", "--namespace", "shop", "--kube-context", "kind"];
     run(&set).await.ok();
-    assert!(run(&["context", "list"]).await.ok().contains("statefulset/shop in namespace shop"));
+    assert!(run(&["context", "list"]).await.ok().contains("deployment/shop in namespace shop"));
     assert!(run(&["status", "--local"]).await.ok().contains("serving"));
     let called = run(&["call", "Catalog/Get", r#"{"product_id": "kettle"}"#, "-o", "json"]).await.ok();
     assert!(called.contains("kettle"), "{called}");
 
     let log = std::fs::read_to_string(dir.path().join("kubectl.log")).unwrap();
     let requests: Vec<(&str, &str)> = log.lines().map(|line| line.split_once(' ').unwrap()).collect();
-    let expected = |port: u16| {
-        format!("--context=kind --namespace=shop port-forward --address 127.0.0.1 statefulset/shop :{port}")
-    };
+    let expected =
+        |port: u16| format!("--context=kind --namespace=shop port-forward --address 127.0.0.1 deployment/shop :{port}");
     let arguments: Vec<&str> = requests.iter().map(|(_, arguments)| *arguments).collect();
     assert_eq!(arguments, [expected(7001), expected(7001), expected(ingress)]);
     // No kubectl process should outlive the CLI.
@@ -412,17 +411,17 @@ async fn context_connects_through_kubectl_port_forward() {
 async fn kubectl_errors_are_shown() {
     let dir = tempfile::tempdir().unwrap();
     let contexts = dir.path().join("contexts.toml");
-    std::fs::write(&contexts, "current = \"k\"\n[contexts.k]\nkubernetes = { target = \"statefulset/shop\" }\n")
+    std::fs::write(&contexts, "current = \"k\"\n[contexts.k]\nkubernetes = { target = \"deployment/shop\" }\n")
         .unwrap();
     for (body, part) in [
-        ("echo 'Error from server (NotFound): statefulsets.apps \"shop\" not found' >&2; exit 1", "\"shop\" not found"),
+        ("echo 'Error from server (NotFound): deployments.apps \"shop\" not found' >&2; exit 1", "\"shop\" not found"),
         ("echo hello", "got `hello`"),
     ] {
         let path = kubectl(dir.path(), body);
         let mut command = outpost(&["status"]);
         let failed = output(command.env("PATH", path).env("OUTPOST_CONTEXTS", &contexts).spawn().unwrap()).await;
         let error = failed.failed(4);
-        assert!(error.contains(part) && error.contains("statefulset/shop"), "{error}");
+        assert!(error.contains(part) && error.contains("deployment/shop"), "{error}");
     }
     let mut command = outpost(&["status"]);
     let missing = output(command.env("PATH", "/none").env("OUTPOST_CONTEXTS", &contexts).spawn().unwrap()).await;
@@ -511,7 +510,7 @@ async fn token_authenticates_to_admin_api() {
     // The token only applies to the admin API, not to the ingress.
     let called = ["call", "Catalog/Get", r#"{"product_id": "kettle"}"#, "--token-file", &token];
     assert!(shop.run(&called).await.ok().contains("kettle"));
-    let small = shop.run(&["cluster", "voters", "set", "3", "--token-file", &token]).await.failed(1);
+    let small = shop.run(&["cluster", "adopt-store", "--token-file", &token]).await.failed(1);
     assert!(small.contains("PERMISSION_DENIED") && small.contains("`ci`"), "{small}");
 
     let unreadable = shop.run(&["status", "--token-file", &bad]).await.failed(2);
@@ -540,10 +539,9 @@ async fn token_is_sent_only_to_the_intended_cluster() {
     };
     let authority = Authority::new();
     let files = authority.issue_files("spiffe://example.org/outpost/shop/node/node-1", Kind::Good);
-    let data_dir = dir.path().join("data");
     let authorities = authority.write("ca.pem", authority.pem()).to_str().unwrap().to_owned();
     let settings = [
-        ("node.data_dir", data_dir.to_str().unwrap()),
+        ("node.name", "node-1"),
         ("cluster.secret", SECRET),
         ("trust.certificate", files.certificate.to_str().unwrap()),
         ("trust.key", files.key.to_str().unwrap()),

@@ -31,13 +31,13 @@ async fn audit_log_is_printed_and_verified() {
 async fn cluster_is_shown_as_tables_and_json() {
     let fake = FakeCluster::start().await;
     let status = fake.run(&["status"]).await.ok();
-    for line in ["leader        node-1 (term 3)", "modules       3 serving", "nodes         3 ready"] {
+    for line in ["leader        node-1", "modules       3 serving", "nodes         3 ready"] {
         assert!(status.lines().any(|it| it == line), "{line} in\n{status}");
     }
     assert!(fake.run(&["status", "-o", "json"]).await.ok().contains("\"leader\": \"node-1\""));
 
     let nodes = fake.run(&["node", "list"]).await.ok();
-    assert!(nodes.contains(" node-1  ready  leader  1.2.3    127.0.0.1:7000  2        zone=a  0\n"), "{nodes}");
+    assert!(nodes.contains(" node-1  ready  1.2.3    127.0.0.1:7000  2        zone=a  0\n"), "{nodes}");
     assert!(fake.run(&["node", "list", "-o", "wide"]).await.ok().contains("GENERATION"));
     let modules = fake.run(&["module", "list"]).await.ok();
     assert!(modules.contains("catalog   replicated 1  serving  2      node-1  shop.v1.catalog   -\n"), "{modules}");
@@ -49,8 +49,6 @@ async fn cluster_is_shown_as_tables_and_json() {
             .ok()
             .starts_with("cart is serving on node-1 (exclusive, ephemeral, ")
     );
-    let voters = fake.run(&["cluster", "voters"]).await.ok();
-    assert!(voters.contains(" node-2  follower  2\n"), "{voters}");
 
     assert_eq!(fake.run(&["module", "hosts", "cart"]).await.ok(), "node-1\n");
     let why = fake.run(&["module", "describe", "cart"]).await.ok();
@@ -98,14 +96,6 @@ async fn status_check_fails_while_the_cluster_has_a_problem() {
     assert!(checked.out.contains("  cart: on node-1, no store\n"), "{}", checked.out);
 
     fake.change(|cluster| cluster.problems.clear());
-    fake.change(|cluster| cluster.expected_voters = 5);
-    assert!(fake.run(&["status", "--check"]).await.failed(7).contains("waiting for nodes to become voters"));
-
-    fake.change(|cluster| cluster.expected_voters = 1);
-    fake.change(|cluster| cluster.is_changing_voters = true);
-    assert!(fake.run(&["status", "--check"]).await.failed(7).contains("the voters are changing"));
-
-    fake.change(|cluster| cluster.is_changing_voters = false);
     fake.change(|cluster| cluster.nodes[1].state = "joining".to_owned());
     assert!(fake.run(&["status", "--check"]).await.failed(7).contains("is joining"));
 
@@ -282,12 +272,14 @@ async fn pin_cordon_and_remove_report_their_effect() {
         (&["node", "cordon", "node-1"], "node-1 cordoned; it keeps its 2 modules but will not be assigned new ones\n"),
         (&["node", "uncordon", "node-1"], "node-1 uncordoned\n"),
         (&["node", "remove", "node-3"], "node-3 removed\n"),
+        (
+            &["cluster", "adopt-store", "--author", "ada"],
+            "adopted the store of node-1; run `outpost status` to check that all modules are serving\n",
+        ),
     ] {
         assert_eq!(fake.run(args).await.ok(), text);
     }
-    assert_eq!(fake.requests(), ["pin cart to node-2 for 7200 s: disk"]);
-    let voters = fake.run(&["cluster", "voters", "set", "1"]).await;
-    assert!(voters.out.contains("note: with only one voter, the placement log is not replicated"), "{voters:?}");
+    assert_eq!(fake.requests(), ["pin cart to node-2 for 7200 s: disk", "adopt store by ada"]);
 }
 
 #[tokio::test]

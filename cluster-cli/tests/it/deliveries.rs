@@ -136,24 +136,13 @@ async fn pause_survives_a_restart_and_the_removal_of_its_method() {
     let dir = tempfile::tempdir().unwrap();
     let store = format!("sqlite:{}/store.db", dir.path().display());
     let sources = ConfigSources::on_free_ports().set("store.url", &store);
-    let sources = sources.set("node.data_dir", dir.path().join("data").to_str().unwrap());
     let cli = Shop { node: auctions::app().start(&sources).await.unwrap() };
     cli.run(&["status", "--check", "--wait", "1m"]).await.ok();
     cli.run(&["delivery", "pause", "Mail/OnSold"]).await.ok();
     cli.node.stop().await;
 
-    let restart = async {
-        loop {
-            let idle = Module::worker("idle", async || Ok::<_, BoxError>(()));
-            match App::new("auctions", "2.0.0").add(idle).start(&sources).await {
-                Ok(node) => return Shop { node },
-                // The old node's tasks may briefly hold on to the lock on the data directory.
-                Err(error) => assert!(error.to_string().contains("by another process"), "{error}"),
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-        }
-    };
-    let cli = tokio::time::timeout(crate::tool::TIMEOUT, restart).await.unwrap();
+    let idle = Module::worker("idle", async || Ok::<_, BoxError>(()));
+    let cli = Shop { node: App::new("auctions", "2.0.0").add(idle).start(&sources).await.unwrap() };
     cli.until(&["status"], "1 paused method").await;
     assert_eq!(
         cli.run(&["delivery", "resume", "Mail/OnSold"]).await.ok(),
@@ -256,23 +245,6 @@ async fn export_fails_if_a_call_becomes_pending_while_it_runs() {
     let error = FakeCluster::start().await.run(&["entity", "export", "cart", path.to_str().unwrap()]).await.failed(1);
     assert!(error.contains("module `cart` has 2 pending calls"), "{error}");
     assert!(!path.exists());
-}
-
-#[tokio::test]
-async fn store_switch_refuses_to_leave_pending_calls_behind() {
-    let fake = FakeCluster::start().await;
-    let error = fake.run(&["cluster", "adopt-store", "9b1d"]).await.failed(1);
-    assert!(error.contains("20 from cart to checkout") && error.contains("--leave-pending"), "{error}");
-    assert_eq!(fake.requests(), Vec::<String>::new());
-
-    fake.change_module("checkout", |checkout| {
-        checkout.state_class = "durable".to_owned();
-        checkout.state = "unplaced".to_owned();
-    });
-    let forced = fake.run(&["cluster", "adopt-store", "9b1d", "--leave-pending"]).await;
-    assert_eq!(forced.code, Some(0), "{forced:?}");
-    assert!(forced.err.contains("20 from cart") && forced.err.contains("module checkout is unplaced"), "{forced:?}");
-    assert_eq!(fake.requests(), ["adopt store 9b1d"]);
 }
 
 #[tokio::test]

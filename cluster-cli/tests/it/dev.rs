@@ -108,14 +108,13 @@ async fn dev_starts_a_cluster_and_stops_it_gracefully() {
         }
         seen += &format!("{line}\n");
     }
-    for part in [
-        "node-2 | args --listen 127.0.0.1:",
-        "--set node.name=node-3 ",
-        "--set cluster.initial_voters=[\"node-1\",\"node-2\",\"node-3\"] --set log.filter=debug --config x.toml\n",
-        "data/node-1\"",
-    ] {
+    for part in ["node-2 | args --listen 127.0.0.1:", "--set node.name=node-3 --set log.filter=debug --config x.toml\n"]
+    {
         assert!(seen.contains(part), "{part} in\n{seen}");
     }
+    let store = fs::canonicalize(dev.dir.path()).unwrap().join("data/store.db");
+    let shared = format!("--default store.url=\"sqlite:{}\" ", store.display());
+    assert_eq!(seen.matches(&shared).count(), 3, "all nodes should share a store: {seen}");
     let path = dev.dir.path().join("data/cluster.secret");
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     let secret = fs::read_to_string(path).unwrap();
@@ -154,12 +153,6 @@ async fn typed_commands_restart_kill_start_and_add_nodes() {
     dev.type_line("s 2").await;
     let second = dev.pid("node-2").await;
     dev.type_line("add").await;
-    let third = dev.line("node-3 | args ").await;
-    assert!(
-        third.contains("initial_voters=[\"node-1\"]"),
-        "adding a node should not change the initial voters: {third}"
-    );
-    assert_eq!(third.matches("2\"").count(), 2, "the other two nodes should be seeds: {third}");
     dev.pid("node-3").await;
     dev.type_line("q").await;
     assert_eq!(dev.code().await, Some(0));
@@ -219,8 +212,8 @@ async fn dev_skips_used_ports_and_reuses_earlier_data() {
     let dir = tempfile::tempdir().unwrap();
     let program = write_program(dir.path(), APPLICATION);
     let data = dir.path().join("data");
-    fs::create_dir_all(data.join("node-1")).unwrap();
-    fs::create_dir_all(data.join("node-4")).unwrap();
+    fs::create_dir_all(&data).unwrap();
+    fs::write(data.join("store.db"), "").unwrap();
     // No other test uses this port range.
     let base = 19_500;
     let _taken = TcpListener::bind(("127.0.0.1", base + 1)).unwrap();
@@ -240,10 +233,8 @@ async fn dev_skips_used_ports_and_reuses_earlier_data() {
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     line_with(&mut lines, "ports starting at 19500 are in use; using 19510-19514 for the cluster").await;
     line_with(&mut lines, "from an earlier run").await;
-    line_with(&mut lines, "were not started: node-4. The cluster cannot form a quorum without a majority").await;
     line_with(&mut lines, "export OUTPOST_CONTEXT=dev-19510").await;
-    let started = line_with(&mut lines, "node-1 | args ").await;
-    assert!(started.contains("initial_voters=[\"node-1\"]"), "{started}");
+    line_with(&mut lines, "node-1 | args ").await;
     send("-TERM", &child).await;
     line_with(&mut lines, "node-1 stopped").await;
     assert_eq!(child.wait().await.unwrap().code(), Some(0));

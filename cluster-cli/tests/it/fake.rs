@@ -9,8 +9,7 @@ use outpost_proto::{
         ClusterNode, CordonRequest, DescribeRequest, DescribeResponse, DrainRequest, Event, EventsRequest,
         ExplainRequest, ExplainResponse, HistoryRequest, HistoryResponse, ModuleHost, ModulePin, MoveRequest,
         MoveStatus, NodeVerdict, PinRequest, PlacementVersion, PlanRequest, PlanResponse, PlannedChange,
-        RemoveNodeRequest, RollbackRequest, ScaleRequest, SetVotersRequest, TreeRequest, TreeResponse, UnpinRequest,
-        Voter, WatchRequest,
+        RemoveNodeRequest, RollbackRequest, ScaleRequest, TreeRequest, TreeResponse, UnpinRequest, WatchRequest,
         admin_server::{Admin, AdminServer},
     },
     audit,
@@ -136,10 +135,8 @@ fn cluster() -> Cluster {
     let node = |number: u16| ClusterNode {
         name: format!("node-{number}"),
         state: "ready".to_owned(),
-        role: if number == 1 { "leader" } else { "voter" }.to_owned(),
         version: "1.2.3".to_owned(),
         ingress: format!("127.0.0.1:70{}0", number - 1),
-        persistent: true,
         labels: [("zone".to_owned(), "a".to_owned())].into(),
         modules: if number == 1 { vec!["cart".to_owned(), "checkout".to_owned()] } else { Vec::new() },
         ..ClusterNode::default()
@@ -155,20 +152,13 @@ fn cluster() -> Cluster {
         hosts: vec![host("node-1", "serving")],
         ..ClusterModule::default()
     };
-    let voter = |number: u64| Voter {
-        node: format!("node-{number}"),
-        raft_id: number,
-        state: if number == 1 { "leader" } else { "follower" }.to_owned(),
-    };
     Cluster {
         id: "c1".to_owned(),
         application: "shop".to_owned(),
         seen_by: "node-1".to_owned(),
         leader: "node-1".to_owned(),
-        term: 3,
         index: 100,
         placement: 4,
-        voters: vec![voter(1), voter(2), voter(3)],
         nodes: vec![node(1), node(2), node(3)],
         modules: vec![
             module("cart", "exclusive", 0),
@@ -290,7 +280,7 @@ impl Admin for FakeAdmin {
     }
 
     async fn adopt_store(&self, request: Request<v1::AdoptStoreRequest>) -> Result<Response<v1::Changed>, Status> {
-        self.log(format!("adopt store {}", request.get_ref().id));
+        self.log(format!("adopt store by {}", request.get_ref().author));
         self.commit(|_| {})
     }
 
@@ -549,15 +539,5 @@ impl Admin for FakeAdmin {
     async fn remove_node(&self, request: Request<RemoveNodeRequest>) -> Result<Response<Changed>, Status> {
         let RemoveNodeRequest { node, .. } = request.into_inner();
         self.commit(|cluster| cluster.nodes.retain(|it| it.name != node))
-    }
-
-    async fn set_voters(&self, request: Request<SetVotersRequest>) -> Result<Response<Changed>, Status> {
-        let SetVotersRequest { count, .. } = request.into_inner();
-        self.commit(|cluster| {
-            cluster.desired_voters = count;
-            if count > 0 {
-                cluster.voters.truncate(usize::try_from(count).unwrap());
-            }
-        })
     }
 }

@@ -279,20 +279,19 @@ async fn module_list_shows_active_moves() {
 }
 
 #[tokio::test]
-async fn drain_waits_for_modules_and_voter_role() {
+async fn drain_waits_for_all_modules_to_leave() {
     let fake = FakeCluster::start().await;
     fake.change_module("checkout", |it| it.state_class = "fixed".to_owned());
     let drain = ["node", "drain", "node-1", "--wait", "--reason", "a new disk", "--author", "bob", "--discard-state"];
     let (child, mut stderr) = fake.begin(&drain);
     let line = line_with(&mut stderr, "remaining: ").await;
-    assert!(line.ends_with("cart (serving), catalog (serving), checkout (serving), voter role"), "{line}");
+    assert!(line.ends_with("cart (serving), catalog (serving), checkout (serving)"), "{line}");
     let status = fake.run(&["status"]).await.ok();
-    assert!(status.contains(" node-1  ready, drained  leader "), "{status}");
-    assert!(fake.run(&["node", "list"]).await.ok().contains(" node-1  ready, drained  leader "));
+    assert!(status.contains(" node-1  ready, drained  "), "{status}");
+    assert!(fake.run(&["node", "list"]).await.ok().contains(" node-1  ready, drained  "));
 
     fake.change(|cluster| {
         start_move(cluster, "cart", "node-2", "node-1");
-        cluster.voters.remove(0);
         let others =
             cluster.modules.iter_mut().filter(|module| ["catalog", "checkout"].contains(&module.name.as_str()));
         for module in others {
@@ -317,7 +316,7 @@ async fn drain_waits_for_modules_and_voter_role() {
     );
     let ended = fake.run(&["node", "uncordon", "node-1"]).await.ok();
     assert_eq!(ended, "node-1 uncordoned; it is no longer drained and can host modules again\n");
-    assert!(fake.run(&["node", "list"]).await.ok().contains(" node-1  ready  leader "));
+    assert!(fake.run(&["node", "list"]).await.ok().contains(" node-1  ready  "));
 }
 
 #[tokio::test]
@@ -332,14 +331,13 @@ async fn drain_timeout_reports_remaining_modules() {
         "error: the drain of node-1 did not complete within 200ms: remaining on node-1:\n",
         "\n  cart (serving): node-1: node is draining; node-2: node is cordoned\n",
         "\n  checkout (serving)\n",
-        "\n  voter role: the node is one of 3 voters (leader)\n",
         "\nthe drain continues in the background (run `outpost node drain node-1` to keep waiting, or `outpost node \
          uncordon node-1` to cancel it)\n",
     ] {
         assert!(late.err.contains(text), "{text} in {}", late.err);
     }
     let report = parsed(&late.out);
-    assert_eq!((&report["done"], &report["is_voter"]), (&json!(false), &json!(true)), "{report}");
+    assert_eq!(report["done"], false, "{report}");
     assert_eq!(report["remaining"][0]["module"], "cart", "{report}");
 }
 
@@ -347,7 +345,7 @@ async fn drain_timeout_reports_remaining_modules() {
 async fn drain_continues_in_background_until_uncordon() {
     let fake = FakeCluster::start().await;
     let started = fake.run(&["node", "drain", "node-1", "--no-wait"]).await.ok();
-    assert_eq!(started, "draining node-1: 3 modules and the voter role remaining\n");
+    assert_eq!(started, "draining node-1: 3 modules remaining\n");
     let (mut child, mut stderr) = fake.begin(&["node", "drain", "node-1"]);
     line_with(&mut stderr, "  node-1 is already marked as drained; waiting for it to empty").await;
     line_with(&mut stderr, "remaining: ").await;

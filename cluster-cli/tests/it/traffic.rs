@@ -29,10 +29,7 @@ async fn graph_shows_whether_calls_cross_between_nodes() {
         assert_eq!(output.code, Some(0), "{output:?}");
     };
     apply("module.catalog.replicas = 1\nmodule.recommendations.replicas = 1").await;
-    let other = shop::app()
-        .start(&sources("b").set("cluster.seeds", &format!("['{}']", shop.node.cluster_address())))
-        .await
-        .unwrap();
+    let other = shop::app().start(&sources("b")).await.unwrap();
     shop.until(&["status"], "2 ready").await;
     assert_eq!(shop.run(&["move", "reviews", "--to", "b"]).await.code, Some(0));
     let calls = async {

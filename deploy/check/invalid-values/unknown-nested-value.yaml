@@ -1,2 +1,2 @@
-# error: additional properties 'storageclass' not allowed
-persistence: {storageclass: fast}
+# error: additional properties 'secretname' not allowed
+store: {secretname: shop-store}

@@ -29,7 +29,7 @@ secret:
   name: ""
   key: OUTPOST_CLUSTER__SECRET
 
-# Database for durable modules. Required unless `persistence.enabled` is true.
+# PostgreSQL database through which the nodes form a cluster, and which holds their durable state. Required.
 store:
   # Secret that contains the connection URL (postgres://USER:PASSWORD@HOST/DATABASE). Defaults to `secret.name`. The URL
   # is only read at startup.
@@ -43,7 +43,7 @@ store:
 # Number of nodes. Ignored if `autoscaling.enabled` is true.
 replicas: 3
 
-# Creates a HorizontalPodAutoscaler. Cannot be combined with `persistence`.
+# Creates a HorizontalPodAutoscaler.
 autoscaling:
   enabled: false
   minReplicas: 3
@@ -66,7 +66,7 @@ stopTimeoutSeconds: 20
 # Set to 0 to disable. Requires Kubernetes 1.30 or later.
 preStopSleepSeconds: 3
 
-# Update strategy of the Deployment or StatefulSet.
+# Update strategy of the Deployment.
 updateStrategy:
   type: RollingUpdate
 
@@ -177,32 +177,6 @@ migration:
   args: []
   deadlineSeconds: 280
 
-# Runs the nodes as a StatefulSet with a volume for each pod, for clusters that have no database server. Durable state is
-# then stored in a SQLite file, and only one pod can host the durable modules.
-persistence:
-  enabled: false
-  # Number of voters used to bootstrap a new cluster: 1, 3 or 5. Has no effect on an existing cluster. This is
-  # deliberately not derived from `replicas`, so that scaling does not restart the pods.
-  initialVoters: 3
-  # How nodes discover their peers through the headless Service:
-  #   dns:            Resolve the Service's DNS name.
-  #   endpointslices: Watch the Service's EndpointSlices. This creates a Role and mounts a service account token. The
-  #                   application must be built with the `kubernetes` Cargo feature.
-  discovery: dns
-  # Seed addresses for peer discovery. Defaults to the headless Service.
-  seeds: []
-  # How long a pod must be ready before a rolling update replaces the next one. A restarted node can take up to 20
-  # seconds to become a voter again, so a lower value can leave the cluster with a single voter during a rollout.
-  minReadySeconds: 20
-  size: 1Gi
-  # If empty, the default StorageClass is used.
-  storageClass: ""
-  accessModes: [ReadWriteOnce]
-  annotations: {}
-  # PersistentVolumeClaim retention policy when the StatefulSet is scaled down or deleted: Retain or Delete.
-  whenScaled: Retain
-  whenDeleted: Retain
-
 zone:
   # Whether to copy the pod's topology.kubernetes.io/zone label to the node's `zone` label. Kubernetes 1.35 and later
   # set the pod label automatically (the PodTopologyLabels feature, introduced in 1.33). If the pod does not have the
@@ -235,9 +209,8 @@ placement:
 pools: {}
 
 podDisruptionBudget:
-  # With `auto`, the budget is only created if `persistence.enabled` is true.
-  enabled: auto
-  # Evicting more than one pod at a time can cause the cluster to lose quorum.
+  # Keeps a drain from evicting all pods at once, which would lose their in-memory state.
+  enabled: false
   maxUnavailable: 1
 
 topologySpread:

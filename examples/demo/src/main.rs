@@ -60,7 +60,7 @@ Exit codes:
 /// An error that aborts the demo.
 #[derive(Debug, thiserror::Error)]
 enum DemoError {
-    #[error("failed to create a temporary data directory: {0}")]
+    #[error("failed to create a temporary directory: {0}")]
     TempDir(io::Error),
     #[error("not enough free ports between 7000 and 30000")]
     NoPorts,

@@ -60,7 +60,7 @@ impl DemoNode {
     }
 }
 
-/// The node processes and the temporary directory for their data and logs. Dropping this value kills the processes.
+/// The node processes and the temporary directory for their store and logs. Dropping this value kills the processes.
 #[derive(Debug)]
 pub(crate) struct DemoNodes {
     all: Vec<DemoNode>,
@@ -103,16 +103,12 @@ impl DemoNodes {
     fn command(&self, index: usize) -> io::Result<Command> {
         let node = &self.all[index];
         let log = File::options().create(true).append(true).open(self.log(&node.name))?;
-        let quoted = |texts: Vec<String>| format!("[\"{}\"]", texts.join("\",\""));
         let mut command = Command::new(env::current_exe()?);
         command.arg(NODE_ARG).current_dir(self.dir());
         command.args(["--listen", &node.ingress_addr().to_string(), "--admin-listen", &node.admin_addr().to_string()]);
         for setting in [
             format!("node.name={}", node.name),
-            format!("node.data_dir={}", self.dir().join(&node.name).display()),
             format!("cluster.listen={}", node.cluster()),
-            format!("cluster.seeds={}", quoted(self.all.iter().map(|node| node.cluster().to_string()).collect())),
-            format!("cluster.initial_voters={}", quoted(self.all.iter().map(|node| node.name.clone()).collect())),
             // The default of 8 seconds is meant for unreliable networks. On loopback, it would only slow down failover.
             "cluster.lease_duration=2s".to_owned(),
             // Stretch each order to about 30 seconds, which leaves time to press keys while watching its page.
@@ -120,6 +116,7 @@ impl DemoNodes {
             // The shop's README uses this secret to sign webhooks. Hardcoding it is safe because the nodes only listen
             // on loopback.
             "modules.storefront.carrier_secret=whsec_ZGVtbw==".to_owned(),
+            // Sharing a store is what makes the nodes a cluster.
             format!("store.url=sqlite:{}", self.dir().join("store.db").display()),
         ] {
             command.args(["--set", &setting]);

@@ -7,10 +7,7 @@ use outpost_core::config::{LogFormat, LogSettings};
 use tracing_subscriber::{EnvFilter, Layer as _, layer::SubscriberExt as _, util::SubscriberInitExt as _};
 
 /// Default filter directives for noisy dependencies, which `log.filter` can override.
-///
-/// openraft is turned off entirely because it logs several errors per second while a peer is down. The node reports the
-/// relevant conditions itself.
-const QUIET_TARGETS: &str = "openraft=off,chitchat=warn,h2=warn,hyper=warn";
+const QUIET_TARGETS: &str = "chitchat=warn,h2=warn,hyper=warn";
 
 pub(super) fn to_stderr(settings: &LogSettings, exports_spans: bool) {
     let filter = EnvFilter::new(format!("{QUIET_TARGETS},{}", settings.filter));

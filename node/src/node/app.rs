@@ -47,6 +47,8 @@ pub struct App {
     /// Test hook: how far cluster time has been advanced, in milliseconds.
     pub(crate) clock_offset: tokio::sync::watch::Sender<u64>,
     pub(crate) store_faults: Arc<Mutex<StoreFaults>>,
+    /// Test hook: the number of nodes that the first placement waits for.
+    pub(crate) initial_nodes: usize,
 }
 
 impl App {
@@ -66,6 +68,7 @@ impl App {
             clock_error: Arc::default(),
             clock_offset: tokio::sync::watch::Sender::default(),
             store_faults: Arc::default(),
+            initial_nodes: 1,
         }
     }
 

@@ -3,6 +3,7 @@
 //! Joining is handled by the `join` module.
 
 pub(super) mod join;
+mod registrar;
 
 use std::{
     net::SocketAddr,
@@ -14,11 +15,9 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost_cluster::{Lifecycle, Member, Membership, NodeLoad, own_address};
-use outpost_core::{machine::LeaseExpiry, util::first_value};
-use outpost_placement::{Command, HostingKind, State, StateClass};
+use outpost_cluster::{Lifecycle, Log, Member, Membership, NodeLoad, own_address};
+use outpost_placement::{Command, HostingKind, State};
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
-use outpost_raft::{Departure, Leadership, Log, LogLoss, ProposeError, log::autopilot::target_voters};
 use outpost_server::{ClusterHandle, Frontend, IngressServer, migration::MoveOffers};
 use tokio::{
     sync::watch,
@@ -27,13 +26,8 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{
-    credentials::NodeCredentials,
-    succession::{Eviction, Succession},
-};
+use super::credentials::NodeCredentials;
 
-/// Time it takes gossip to establish which other nodes are alive.
-const GOSSIP_SETTLE_TIME: Duration = Duration::from_secs(5);
 /// How long a stopping node waits for a peer to come back when none is available.
 const PEER_RETURN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for each step of leaving the cluster.
@@ -56,39 +50,6 @@ pub enum NodeFailure {
         /// Generation number of the newer process.
         generation: u64,
     },
-    /// The node's data directory is a copy of one that another running node is using.
-    #[error(
-        "data directory of node `{node}` is a copy of the one in use at {address}; delete the copy and give each node \
-         a unique `node.name`"
-    )]
-    DataDirCopied {
-        /// The node name used by both processes.
-        node: NodeId,
-        /// Address of the node that is using the original directory.
-        address: SocketAddr,
-    },
-    /// The placement log was permanently lost.
-    ///
-    /// This is only reported if the node can be restarted without losing in-memory state.
-    #[error("{reason}")]
-    LogLost {
-        /// Description of what happened to the log and how to recover.
-        reason: String,
-        /// Highest epoch used by the cluster. Set `cluster.epoch_offset` to this value so that the next cluster's
-        /// epochs start above it.
-        epoch: u64,
-    },
-    /// The node is diskless, and its cluster has been lost, replaced or has removed it.
-    ///
-    /// The node must be dropped without being stopped, since its modules may already be running elsewhere. A new node
-    /// will join the current cluster or found its successor.
-    #[error("{0}")]
-    Evicted(String),
-    /// The node is diskless and alone in its cluster, and a new node that cannot reach it has started to receive requests.
-    ///
-    /// The new node holds those requests until this one has been stopped.
-    #[error("a new node that cannot reach this one is taking over")]
-    Takeover,
     /// The host name in `cluster.advertise` now resolves to a different address.
     #[error("the address of `cluster.advertise` changed from {before} to {now}; restart the node")]
     AddressChanged {
@@ -100,24 +61,12 @@ pub enum NodeFailure {
     /// The gossip task terminated.
     #[error("gossip terminated unexpectedly: {0}")]
     Gossip(String),
-    /// The placement log terminated.
-    #[error("placement log terminated unexpectedly: {0}")]
-    Log(String),
     /// The task that drives the node's modules panicked.
     #[error("the module driver panicked; see the panic message above for details")]
     Modules,
     /// A module is blocking its thread indefinitely. All of the node's modules have already been moved to other nodes.
     #[error("module `{0}` is stuck and its thread cannot be reclaimed; restart the node")]
     Stuck(ModuleName),
-}
-
-/// Error returned when this node's departure cannot be recorded in the placement log.
-#[derive(Debug, thiserror::Error)]
-enum LeaveError {
-    #[error("timed out waiting for a quorum")]
-    Timeout,
-    #[error(transparent)]
-    Propose(ProposeError),
 }
 
 /// A node's membership in its cluster.
@@ -131,10 +80,8 @@ pub(crate) struct Cluster {
     pub(super) membership: Membership,
     pub(crate) log: Log,
     pub(crate) view: ClusterHandle,
-    pub(crate) lease: Lease,
-    /// Access to the cluster record, or `None` if the node is not diskless.
-    succession: Option<Arc<Succession>>,
-    evicted: watch::Receiver<Option<Eviction>>,
+    /// Term of the current lease, or `None` if the node does not hold one.
+    pub(super) lease_term: watch::Receiver<Option<u64>>,
     /// Modules that are moving off this node, waiting for their targets to fetch them.
     pub(super) offers: Arc<MoveOffers>,
     settled: watch::Receiver<Option<u64>>,
@@ -149,17 +96,6 @@ pub(crate) struct Cluster {
     /// Cancelled when the node leaves the cluster, after which failures are no longer reported.
     ended: CancellationToken,
     _tasks: JoinSet<()>,
-}
-
-/// The lease that allows a node to serve exclusive modules, kept up to date by the renewal task.
-#[derive(Debug)]
-pub(crate) struct Lease {
-    /// Term of the current lease, or `None` if the node does not hold one.
-    pub(super) term: watch::Receiver<Option<u64>>,
-    /// The lease expiry time. Each module's admission gate checks it on every call.
-    pub(crate) end: Arc<LeaseExpiry>,
-    /// Generation of the process that replaced this node, if any.
-    superseded: watch::Receiver<Option<u64>>,
 }
 
 /// Information that a node publishes over gossip once it is serving.
@@ -180,57 +116,45 @@ impl Cluster {
         is_alone(&self.log.state().borrow())
     }
 
-    /// Waits until the leader has placed every module, or until another node joins.
+    /// Waits until this node has a lease and has placed every module, or until another node joins.
     ///
     /// This is meant for single-node clusters, where the leader is this node.
     pub(crate) async fn settled(&self) {
         let mut settled = self.settled.clone();
         let mut state = self.log.state();
+        let placed = async {
+            let _ = settled.wait_for(|index| index.is_some_and(|index| index >= self.joined_at)).await;
+            let _ = self.lease_term.clone().wait_for(Option::is_some).await;
+        };
         tokio::select! {
-            _ = settled.wait_for(|index| index.is_some_and(|index| index >= self.joined_at)) => {}
+            () = placed => {}
             _ = state.wait_for(|state| !is_alone(state)) => {}
         }
     }
 
     /// Waits for a failure that prevents this node from remaining in the cluster.
     pub(crate) async fn failed(&self) -> NodeFailure {
-        let node = self.me.node.clone();
-        // With certificates, gossip alone must not be able to shut a node down, because anyone with a gossip key could
-        // forge the message. If it is genuine, the log will confirm it shortly by rejecting our lease renewal.
-        let by_gossip = async {
-            let generation = self.membership.superseded().await;
-            if self.credentials.for_nodes.identity().is_some() {
-                tracing::warn!(
-                    generation,
-                    "gossip reports a newer process with this node's name; waiting for the placement log to confirm"
-                );
-                std::future::pending::<()>().await;
+        let mut states = self.log.state();
+        let successor = async {
+            loop {
+                match states.borrow_and_update().nodes.get(&self.me.node) {
+                    Some(record) if record.generation > self.me.generation => return record.generation,
+                    _ => {}
+                }
+                // The log owns the sender, so this cannot fail.
+                let _ = states.changed().await;
             }
-            generation
         };
         let failure = tokio::select! {
-            generation = by_gossip => NodeFailure::Superseded { node, generation },
-            generation = first_value(self.lease.superseded.clone()) => NodeFailure::Superseded { node, generation },
-            address = self.membership.copied() => NodeFailure::DataDirCopied { node, address },
+            generation = successor => NodeFailure::Superseded { node: self.me.node.clone(), generation },
             now = self.address_changed() => NodeFailure::AddressChanged { before: self.address, now },
             reason = self.membership.ended() => NodeFailure::Gossip(reason),
-            reason = self.log.ended() => NodeFailure::Log(reason),
-            failure = self.log_lost() => failure,
-            eviction = first_value(self.evicted.clone()) => NodeFailure::Evicted(eviction.to_string()),
         };
-        // Gossip and the log are expected to terminate once we have left.
+        // Gossip is expected to terminate once we have left.
         if self.ended.is_cancelled() {
             std::future::pending::<()>().await;
         }
         failure
-    }
-
-    /// Waits until a new node asks this one to make way for it.
-    pub(crate) async fn takeover_requested(&self) {
-        match &self.succession {
-            Some(succession) => succession.takeover.cancelled().await,
-            None => std::future::pending().await,
-        }
     }
 
     /// Waits until the advertised name resolves to a different address, and returns that address.
@@ -239,38 +163,6 @@ impl Cluster {
             Some(name) => own_address::moved(name, self.address).await,
             None => std::future::pending().await,
         }
-    }
-
-    /// Waits until the placement log is permanently lost in a way that restarting the node can help recover from.
-    ///
-    /// If a restart would lose in-memory state, this logs an error and never returns, leaving the decision to the
-    /// operator.
-    async fn log_lost(&self) -> NodeFailure {
-        let mut lost = self.log.lost();
-        // The channel only closes when the node is shutting down.
-        let Ok(Some(LogLoss { reason, .. })) =
-            lost.wait_for(|lost| lost.as_ref().is_some_and(|lost| lost.restart_helps)).await.map(|lost| lost.clone())
-        else {
-            std::future::pending().await
-        };
-        let state = self.log.current_state();
-        let epoch = state.highest_epoch().0;
-        let mine = state.assignments.iter().filter(|(_, assignment)| assignment.hosts().contains(&&self.me.node));
-        let stateful: Vec<ModuleName> = mine
-            .map(|(module, _)| module.clone())
-            .filter(|module| !matches!(state.class(module), StateClass::None | StateClass::Durable))
-            .collect();
-        if !stateful.is_empty() {
-            let modules = outpost_proto::text::names(&stateful);
-            tracing::error!(
-                modules,
-                epoch,
-                "placement log was lost; restart this node with `cluster.epoch_offset` set to this epoch, which will \
-                 discard the in-memory state of these modules"
-            );
-            std::future::pending::<()>().await;
-        }
-        NodeFailure::LogLost { reason, epoch }
     }
 
     /// Returns a future that publishes this node's addresses, lifecycle and load over gossip until shutdown starts.
@@ -324,61 +216,14 @@ impl Cluster {
     }
 
     /// Announces that this node is shutting down, which causes its modules to be moved to other nodes.
-    pub(crate) fn begin_shutdown(&self) -> Departure {
+    pub(crate) fn begin_shutdown(&self) {
         self.shutting_down.cancel();
         self.membership.set_shutting_down();
-        Departure::begin(self.me.node.clone(), &self.membership.members().borrow())
-    }
-
-    /// Waits until the cluster has the desired number of voters for its size.
-    ///
-    /// Readiness depends on this, because an orchestrator takes down the next node as soon as this one is ready.
-    pub(crate) fn enough_voters(&self, max: u32) -> impl Future<Output = ()> + Send + 'static {
-        let mut members = self.membership.members();
-        let mut leadership = self.log.leadership();
-        let state = self.log.state();
-        let me = self.me.node.clone();
-        let known_at = Instant::now() + GOSSIP_SETTLE_TIME;
-        async move {
-            loop {
-                let is_known = Instant::now() >= known_at;
-                let peers = Arc::clone(&members.borrow_and_update());
-                let state = Arc::clone(&state.borrow());
-                // Joins show up in the log immediately, but gossip takes a while to detect crashes. Until then, assume
-                // that every registered node is alive.
-                let mut nodes = 0;
-                for (node, record) in &*state.nodes {
-                    let runs = !is_known
-                        || *node == me
-                        || peers.get(node).is_some_and(|member| member.alive && !member.shutting_down);
-                    if runs && record.persistent && !record.left && !record.draining {
-                        nodes += 1;
-                    }
-                }
-                let wanted = target_voters(nodes, state.desired_voters, max);
-                let Leadership { voters, is_reconfiguring, .. } = leadership.borrow_and_update().clone();
-                // If our data directory was wiped, our old Raft ID still counts as a voter but will never vote again.
-                let has_stale_raft_id = state
-                    .nodes
-                    .get(&me)
-                    .is_some_and(|own| voters.iter().any(|(raft_id, node)| *node == me && *raft_id != own.raft_id));
-                if voters.len() >= wanted && !is_reconfiguring && !has_stale_raft_id {
-                    return;
-                }
-                // The channels only close when the node is shutting down.
-                tokio::select! {
-                    () = sleep_until(known_at), if !is_known => {}
-                    Ok(()) = members.changed() => {}
-                    Ok(()) = leadership.changed() => {}
-                    else => return,
-                }
-            }
-        }
     }
 
     /// Waits until this node has handed over every module that another node could host.
     ///
-    /// Returns immediately if all other nodes are also shutting down or if the log is lost.
+    /// Returns immediately if all other nodes are also shutting down or if the store is unreachable.
     ///
     /// # Cancel safety
     /// This method is cancel safe.
@@ -386,7 +231,7 @@ impl Cluster {
         let mut state = self.log.state();
         let mut members = self.membership.members();
         let mut alone_since = None;
-        while self.log.lost().borrow().is_none() {
+        while self.log.leadership().borrow().outage.is_none() {
             let state_now = Arc::clone(&state.borrow_and_update());
             let peers = Arc::clone(&members.borrow_and_update());
             let others = state_now.nodes.iter().filter(|(node, record)| **node != self.me.node && !record.left);
@@ -456,52 +301,18 @@ impl Cluster {
 
     /// Leaves the cluster, notifying the placement log and the other nodes.
     ///
-    /// If the remaining nodes need this node's vote for a quorum, it keeps running until its vote is no longer needed
-    /// or `deadline` passes. The listener is closed once all responses have been sent, or at the deadline.
-    pub(crate) async fn leave(self, mut departure: Departure, deadline: Instant) {
+    /// The listener is closed once all responses have been sent, or at the deadline.
+    pub(crate) async fn leave(self, deadline: Instant) {
         self.ended.cancel();
-        let mut announced = self.propose_leave().await;
-        // Check only after our own leave has been committed, so that we see every voter that left before us.
-        let mut released = departure.released(&self.log, self.membership.members()).boxed();
-        if (&mut released).now_or_never().is_none() {
-            tracing::info!("waiting for the remaining nodes to form a quorum");
-            match tokio::time::timeout_at(deadline, released).await {
-                // The first proposal may have failed for lack of a quorum, so try again now.
-                Ok(()) if announced.is_err() => announced = self.propose_leave().await,
-                Ok(()) => {}
-                Err(_) if self.succession.is_some() => tracing::error!(
-                    status = self.log.status(),
-                    "`node.stop_timeout` elapsed while this node was still a voter; the other nodes may have to restart"
-                ),
-                Err(_) => tracing::error!(
-                    status = self.log.status(),
-                    "`node.stop_timeout` elapsed while the cluster may still need this node for a quorum; if `outpost \
-                     status` shows no leader, restart this node with the same data directory"
-                ),
-            }
-        }
-        if let Err(error) = announced {
-            tracing::info!(error = error.to_string(), "failed to announce shutdown; peers will detect it on their own");
-        }
-        if let Some(succession) = &self.succession {
-            succession.release_if_closed(self.log.current_state()).await;
-        }
         // These steps are best effort, because the node is about to exit either way.
+        let left = timeout(LEAVE_TIMEOUT, self.log.propose_own(Command::Leave(self.me.clone()))).await;
+        if !matches!(left, Ok(Ok(_))) {
+            tracing::info!("failed to record the shutdown in the store; remaining modules will wait for the lease");
+        }
         let _ = timeout(LEAVE_TIMEOUT, self.membership.leave()).await;
-        let _ = timeout(LEAVE_TIMEOUT, self.log.shutdown()).await;
         // A large response can still be in transit after its call has completed, so give the listener until the
         // deadline.
         self.server.stop(deadline).await;
-    }
-
-    /// Records in the placement log that this node has left.
-    async fn propose_leave(&self) -> Result<(), LeaveError> {
-        // The last node with a disk will return as the same member.
-        if self.is_alone() && self.succession.is_none() {
-            return Ok(());
-        }
-        let proposed = timeout(LEAVE_TIMEOUT, self.log.propose_own(Command::Leave(self.me.clone()))).await;
-        proposed.map_err(|_| LeaveError::Timeout)?.map(drop).map_err(LeaveError::Propose)
     }
 }
 

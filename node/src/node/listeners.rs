@@ -7,7 +7,6 @@ use outpost_core::{
     machine::{TcpListener, TcpSocket, net},
 };
 use outpost_module::StartError;
-use outpost_server::Incoming;
 
 /// A node's bound sockets.
 ///
@@ -113,21 +112,6 @@ pub(super) struct ReservedPort {
 impl ReservedPort {
     pub(super) fn listen(self) -> Result<TcpListener, StartError> {
         self.socket.listen(1024).map_err(|error| self.setting.listen_error(error))
-    }
-}
-
-/// The ingress socket, which only listens ahead of its server if the node has been standing by for a takeover.
-pub(super) enum IngressPort {
-    Reserved(ReservedPort),
-    Listening(Incoming),
-}
-
-impl IngressPort {
-    pub(super) fn listen(self) -> Result<Incoming, StartError> {
-        match self {
-            Self::Reserved(port) => port.listen().map(Incoming::from),
-            Self::Listening(incoming) => Ok(incoming),
-        }
     }
 }
 

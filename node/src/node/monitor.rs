@@ -17,7 +17,7 @@ use outpost_call::{
     host::lag::SchedulerLag,
     supervision::{Incident, LeaseWatch, RejectionWatch, SAMPLE_INTERVAL, Stall, StallDetector, Supervisor},
 };
-use outpost_cluster::{Membership, is_failing};
+use outpost_cluster::{LeaderContact, Leadership, Membership, is_failing};
 use outpost_core::{
     config::SupervisionSettings,
     executor::Standby,
@@ -148,8 +148,7 @@ impl Monitor {
             if sample >= publish_at {
                 publish_at = sample + PUBLISH_EVERY;
                 let health = lease.sample(started.elapsed(), self.lease.valid_term());
-                let is_failing = self.view.log.store_lease().is_some_and(|store_lease| store_lease.is_failing());
-                self.membership.set_lease(if is_failing { LeaseHealth::NoHeartbeat } else { health });
+                self.membership.set_lease(explain(health, &self.view.log.leadership().borrow()));
                 self.report_poison_calls(&mut suspects);
                 self.publish(&mut have_run, &suspects, &mut rejections, started.elapsed());
                 elapsed_samples = self.wait_while_idle().await.max(1);
@@ -307,5 +306,14 @@ pub(super) async fn announce(view: ClusterHandle, mut notices: mpsc::Receiver<No
         if let Err(error) = view.log.propose(Proposal::from_notice(view.log.clock().now(), &view.me, notice)).await {
             tracing::debug!(%error, "failed to record supervision event in the placement log");
         }
+    }
+}
+
+/// Adds the cause to the report of a missing lease, if it is known.
+fn explain(health: LeaseHealth, leadership: &Leadership) -> LeaseHealth {
+    match (health, leadership.contact) {
+        (LeaseHealth::Missing, _) if leadership.outage.is_some() => LeaseHealth::NoStore,
+        (LeaseHealth::Missing, LeaderContact::CutOff | LeaderContact::CutOffFromMajority) => LeaseHealth::Isolated,
+        _ => health,
     }
 }

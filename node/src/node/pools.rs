@@ -1,18 +1,17 @@
 //! Pool autoscaling.
 //!
 //! Measures the demand for each pool and reports the desired number of hosts to the cluster and to the scaling hooks.
-//! Every node aggregates the gossiped demand, so a newly elected leader already has the recent history.
+//! Every node aggregates the gossiped demand, so a new leader already has the recent history.
 
 mod hook;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use indexmap::IndexMap;
-use outpost_cluster::{Membership, PoolLoad};
+use outpost_cluster::{Membership, PoolLoad, view::desired_host_count};
 use outpost_core::config::PoolSettings;
 use outpost_placement::Autoscaler;
 use outpost_proto::id::ModuleName;
-use outpost_raft::view::desired_host_count;
 use outpost_server::{ClusterHandle, NodeInfo};
 use tokio::time::{Instant, sleep};
 

@@ -4,7 +4,7 @@
 //! few modules, so a mistake such as a wrong password would otherwise go unnoticed until the last old node was gone. To
 //! catch this early, the node first writes to the store and runs each factory once.
 //!
-//! **Invariant:** a failed check only blocks readiness if another running node passes the same check. This ensures that
+//! **Invariant:** a failed factory only blocks readiness if another running node serves its module. This ensures that
 //! nodes still become ready on a first start, after a full cluster restart, and during a rollout that fixes a broken
 //! module. The checks no longer apply once the node has been ready.
 
@@ -12,11 +12,9 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use outpost_call::supervision::Supervisor;
-use outpost_cluster::{Members, Membership, NotReadyReason};
+use outpost_cluster::{LeaderContact, Members, Membership, NotReadyReason, lease::recovery::rival};
 use outpost_core::util::Backoff;
-use outpost_placement::{
-    Hosting, HostingKind, KnownStore, Node as Record, State, StateLocation, peer::Peer as _, scheduler::missing_label,
-};
+use outpost_placement::{Hosting, HostingKind, State, peer::Peer as _, scheduler::missing_label};
 use outpost_proto::{
     id::{Incarnation, ModuleName},
     keys::labels,
@@ -45,8 +43,6 @@ pub(super) struct Readiness {
     pub(super) membership: Membership,
     pub(super) info: Arc<NodeInfo>,
     pub(super) store: Option<Arc<NodeStore>>,
-    /// Whether `store.url` is empty, in which case the store is a file in the node's data directory.
-    pub(super) has_default_store: bool,
     /// Channel for asking the driver to run a factory, or `None` if `health.check_modules` is disabled.
     pub(super) driver: Option<mpsc::Sender<DriverCommand>>,
 }
@@ -95,7 +91,7 @@ impl Readiness {
             let problem = is_problem.then(|| reason.clone());
             if problem != published {
                 if let Some(NotReadyReason { module, error }) = &problem {
-                    let what = module.as_ref().map_or("the store", ModuleName::as_str);
+                    let what = module.as_ref().map_or("the cluster", ModuleName::as_str);
                     tracing::error!(subject = what, error, "node is not ready because a startup check failed");
                 }
                 self.publish(problem.clone());
@@ -137,11 +133,35 @@ impl Readiness {
                 });
             }
         }
-        if needs_store && let Some(error) = self.store_error(&state, own) {
-            let is_blocking = self.is_store_used_elsewhere(&state, &members);
-            pending_checks.insert(0, PendingCheck { reason: NotReadyReason { module: None, error }, is_blocking });
+        let store = self.store.as_ref().filter(|store| needs_store && !store.has_committed());
+        let store_error = store.map(|store| match &store.condition().borrow().outage {
+            Some(outage) => format!("it cannot write to the store: {outage}; check `store.url`"),
+            None => String::new(),
+        });
+        if let Some(error) = self.cluster_error(&state, &members).or(store_error) {
+            pending_checks
+                .insert(0, PendingCheck { reason: NotReadyReason { module: None, error }, is_blocking: true });
         }
         pending_checks
+    }
+
+    /// Returns the reason why this node could not take over from the running nodes. It is an empty string while the node
+    /// is still looking for them.
+    fn cluster_error(&self, state: &State, members: &Members) -> Option<String> {
+        let rival =
+            rival(&self.view.me, &state.store.lineage, members).map(|(node, reason)| format!("{reason} (by {node})"));
+        if let Some(reason) = state.store.abandoned.clone().or(rival) {
+            return Some(format!("its database must not be used, because {reason}; check `store.url`"));
+        }
+        match self.contact() {
+            LeaderContact::Searching => Some(String::new()),
+            LeaderContact::CutOffFromMajority => Some("it cannot reach the other nodes".to_owned()),
+            LeaderContact::Connected | LeaderContact::Silent | LeaderContact::CutOff => None,
+        }
+    }
+
+    fn contact(&self) -> LeaderContact {
+        self.view.log.leadership().borrow().contact
     }
 
     /// Returns `true` if `module` could be placed on this node.
@@ -158,41 +178,16 @@ impl Readiness {
             && own.labels.get(labels::DEDICATED).is_none_or(|only| only == module.as_str())
     }
 
-    /// Returns the error that prevents this node from serving durable modules. The error is an empty string while the
-    /// node's first commit is still in progress.
-    fn store_error(&self, state: &State, own: &Record) -> Option<String> {
-        // Without a shared store, only one node can host durable modules. `outpost status` reports this, and it should
-        // not keep the other nodes from serving.
-        if self.has_default_store && state.store.as_ref().is_some_and(KnownStore::is_sqlite) {
-            return None;
-        }
-        if let Some(problem) = state.store_problem(own) {
-            return Some(problem);
-        }
-        let store = self.store.as_ref()?;
-        (!store.has_committed()).then(|| store.condition().borrow().outage.clone().unwrap_or_default())
-    }
-
-    fn is_store_used_elsewhere(&self, state: &State, members: &Members) -> bool {
-        state.nodes.iter().any(|(node, record)| {
-            let process = Incarnation { node: node.clone(), generation: record.generation };
-            let has_store = record.store.is_some() && state.store_problem(record).is_none();
-            // During an outage, a node that hosts durable modules still serves reads, and is known to work otherwise.
-            let awaits_store = matches!(record.store, Some(Err(_)))
-                && state
-                    .assignments
-                    .values()
-                    .any(|it| it.state_location == Some(StateLocation::Store) && it.names(node));
-            (has_store || awaits_store) && !record.left && self.runs_elsewhere(members, &process)
-        })
-    }
-
     fn is_served_elsewhere(&self, state: &State, members: &Members, module: &ModuleName) -> bool {
         let mut parts = state.assignments.iter().filter(|(name, _)| name.module() == module.as_str());
         parts.any(|(_, assignment)| match &assignment.hosting {
             Hosting::Exclusive { from: Some(source), .. } => self.runs_elsewhere(members, &source.process),
             // A crashed owner still counts, because failover takes longer than `WAIVE_AFTER`.
             Hosting::Exclusive { owner, active, .. } => *active && owner.node != self.me.node,
+            // Without gossip, the log is the only evidence.
+            Hosting::Replicated { hosts } if self.contact() == LeaderContact::CutOff => {
+                hosts.iter().any(|host| *host != self.me.node)
+            }
             _ => members.iter().any(|(node, member)| *node != self.me.node && member.alive && member.serves(module)),
         })
     }

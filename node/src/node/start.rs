@@ -3,15 +3,17 @@
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    pin::pin,
     sync::{Arc, OnceLock, atomic::AtomicU64},
-    time::Duration,
 };
 
 use futures_util::FutureExt as _;
 use outpost_call::{
     auth::callers::CallPolicy, broadcast::hub::BroadcastHub, call::table::ServiceTable, host::local::TonicService,
     observe::app_metrics::Metrics,
+};
+use outpost_cluster::{
+    Log,
+    log::{LogOptions, OpenError},
 };
 use outpost_core::{
     config::{Configuration, ModuleValues, Settings},
@@ -21,7 +23,6 @@ use outpost_core::{
 use outpost_module::{Limits, Resources, StartError, build_resources};
 use outpost_placement::Notice;
 use outpost_proto::id::ModuleName;
-use outpost_raft::LogLoss;
 use outpost_security::{self as security, Acceptor};
 use outpost_server::{
     ClusterHandle, Frontend, IngressServer, Intake, NodeInfo, NodePhase, SocketTracker, Telemetry,
@@ -29,10 +30,10 @@ use outpost_server::{
     health, metrics,
     migration::{DriverCommand, DriverDeps, LocalityPreference, ModuleDriver, ModuleRuntime, StateCheck},
 };
+use outpost_store::placement_log::LogTables;
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    sync::{mpsc, watch},
     task::JoinSet,
-    time::timeout,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -40,9 +41,9 @@ use super::{
     Node,
     app::App,
     broadcast,
-    cluster::{Cluster, NodeAnnouncement, NodeFailure, join::Joiner},
+    cluster::{Cluster, NodeAnnouncement, join::Joiner},
     credentials::NodeCredentials,
-    listeners::{IngressPort, NodeListeners, ReservedPort},
+    listeners::{NodeListeners, ReservedPort},
     load,
     modules::{self, AssembledModules},
     monitor::{self, Monitor},
@@ -50,15 +51,11 @@ use super::{
     readiness::Readiness,
     store::{self, StorageBackends},
     stuck::Evacuation,
-    succession::{self, Succession},
 };
 use crate::{
     module::program::Program,
     node::trace_export::{Exporter, ExporterConfig, OtelEnv},
 };
-
-/// Maximum time to delay readiness while waiting for enough voters. Adding a voter takes about ten seconds.
-const VOTERS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts all components of a node.
 ///
@@ -75,7 +72,7 @@ pub(super) async fn wire(
     let mut credentials = NodeCredentials::load(&configuration.settings, name, services, app.switch.clone())?;
     let export = Some(OtelEnv(&configuration.otel)).filter(|variables| variables.export()).map(ExporterConfig::new);
     let export = export.transpose().map_err(|error| StartError::Traces(error.to_string()))?;
-    let storage = StorageBackends::new(&app, &configuration.settings)?;
+    let storage = StorageBackends::new(&app, &configuration)?;
     let listeners = NodeListeners::bind(&configuration).await?;
     let Configuration { settings, modules: configs, resources: resource_configs, .. } = configuration;
     let (modules, workload) = modules::assemble(
@@ -91,16 +88,14 @@ pub(super) async fn wire(
 
     let mut startup = Startup::new(&app, &settings, runtimes, credentials, modules, storage, listeners.admin);
     let (front, served) = startup.front(&program)?;
-    // Serve probes before joining, so that a node that is waiting for its cluster is reported as alive.
+    // Serve probes before joining, so that a node that is waiting for the store is reported as alive.
     let health_address = listeners.health.and_then(|listener| startup.serve_probes(listener));
     let metrics_address = listeners.metrics.and_then(|listener| startup.serve_metrics(listener));
     Box::pin(startup.follow_issuer_keys()).await?;
-    let issuer_keys = startup.credentials.callers.issuer_keys().cloned();
     // Check that the database is ours before the application's own code gets to use it.
-    let succession = startup.open_cluster_record().await?;
+    let log = Box::pin(startup.open_log()).await?;
     let resources = startup.build_resources(resource_configs).await?;
-    let ingress_port = Box::pin(startup.stand_by(listeners.ingress, succession.as_deref())).await?;
-    let cluster = startup.join(listeners.cluster, succession).await?;
+    let cluster = startup.join(listeners.cluster, log).await?;
     let traces = export.map(|export| startup.export_traces(export, &cluster));
 
     startup.serve_store(&cluster);
@@ -108,7 +103,7 @@ pub(super) async fn wire(
     let state_check = StateCheck::new(&deps, &workload.runnables, settings.cluster.move_timeout.get());
     let stuck = startup.supervise(&cluster, workload.notices);
     let driver_commands = startup.run_modules(&cluster, deps, workload.runnables).await?;
-    let ingress = startup.serve_clients(ingress_port, front, &served).await?;
+    let ingress = startup.serve_clients(listeners.ingress, front, &served).await?;
     startup.announce(&cluster, &ingress)?;
     startup.check_readiness(&cluster, &driver_commands);
     startup.become_ready(&cluster, state_check);
@@ -127,14 +122,15 @@ pub(super) async fn wire(
         table: modules.table,
         driver_commands,
         cluster,
+        #[cfg(outpost_simulation)]
         store: storage.store,
         topics,
         sockets,
-        issuer_keys,
         _tasks: tasks,
         stuck,
         traces,
         _control: runtimes.control,
+        _name_lock: storage.name_lock,
     })
 }
 
@@ -245,12 +241,29 @@ impl<'a> Startup<'a> {
         Ok(())
     }
 
-    async fn open_cluster_record(&self) -> Result<Option<Arc<Succession>>, StartError> {
-        let Self { app, settings, storage, credentials, runtimes, .. } = self;
-        let name = cluster_name(app, settings);
-        let opened =
-            Succession::open(settings, name, storage.database.as_ref(), &credentials.for_nodes, &runtimes.workers);
-        Ok(Box::pin(opened).await?.map(Arc::new))
+    async fn open_log(&self) -> Result<Log, StartError> {
+        let Self { app, settings, .. } = self;
+        let options = LogOptions {
+            tables: LogTables(Arc::clone(&self.storage.database)),
+            node: settings.node.name.clone(),
+            cluster_name: cluster_name(app, settings).to_owned(),
+            secret: settings.cluster.secret(),
+            trust: self.credentials.for_nodes.clone(),
+            clock: ClusterClock::with_skew(Arc::clone(&app.clock_error)).with_advance(app.clock_offset.clone()),
+            lease: settings.cluster.lease_duration.get(),
+            timeout: settings.node.start_timeout.get(),
+        };
+        let log = Log::open(options).await.map_err(|error| match error {
+            // Unlike a wrong setting, this may go away by itself.
+            OpenError::Unreachable { .. } => StartError::Cluster(error.to_string()),
+            _ => StartError::Store(error.to_string()),
+        })?;
+        tracing::info!(
+            id = log.current_state().store.id,
+            location = self.storage.database.display_url,
+            "connected to store"
+        );
+        Ok(log)
     }
 
     async fn build_resources(&self, configs: ModuleValues) -> Result<Resources, StartError> {
@@ -259,30 +272,7 @@ impl<'a> Startup<'a> {
         self.runtimes.workers.around(building).await
     }
 
-    /// Waits while the cluster is a single node that this one cannot reach, and takes over from it at the first request.
-    async fn stand_by(&self, port: ReservedPort, succession: Option<&Succession>) -> Result<IngressPort, StartError> {
-        let port = IngressPort::Reserved(port);
-        let Some(succession) = succession else { return Ok(port) };
-        let mut waiting = pin!(succession.wait_while_isolated());
-        if !self.settings.cluster.takeover {
-            return waiting.await.map(|()| port);
-        }
-        // A node that is merely busy or restarting should not cause a takeover.
-        if let Ok(result) = timeout(self.settings.cluster.lease_duration.get() / 2, &mut waiting).await {
-            return result.map(|()| port);
-        }
-        let workers = &self.runtimes.workers;
-        let mut incoming = workers.enter(|| port.listen())?;
-        self.phase.send_replace(NodePhase::Standby);
-        tokio::select! {
-            result = waiting => result?,
-            never = succession.take_over(workers.around(incoming.wait_for_request())) => match never {},
-        }
-        self.phase.send_replace(NodePhase::Joining);
-        Ok(IngressPort::Listening(incoming))
-    }
-
-    /// Starts the admin API, unless it is disabled or already running.
+    /// Starts the admin API, unless it is disabled.
     fn serve_operators(&mut self, view: ClusterHandle) -> Result<(), StartError> {
         let Some(port) = self.admin_port.take() else { return Ok(()) };
         let AssembledModules { externals, reflection, table, .. } = &self.modules;
@@ -297,24 +287,16 @@ impl<'a> Startup<'a> {
         Ok(())
     }
 
-    async fn join(
-        &mut self,
-        listener: TcpListener,
-        succession: Option<Arc<Succession>>,
-    ) -> Result<Cluster, StartError> {
-        let store = self.runtimes.workers.around(self.storage.reach()).await?;
-        if let (None, Some(Ok(_)), Some(database)) = (&succession, &store, &self.storage.database) {
-            self.runtimes.workers.around(succession::check_unclaimed(database)).await?;
-        }
+    async fn join(&self, listener: TcpListener, log: Log) -> Result<Cluster, StartError> {
         let joiner = Joiner {
             application: &self.app.name,
             version: &self.app.version,
             cluster: cluster_name(self.app, self.settings),
             settings: self.settings,
             declaration: self.modules.declaration.clone(),
-            store,
+            log,
+            is_only_process: self.storage.name_lock.is_some(),
             database: self.storage.store.as_ref().map(|store| Arc::clone(&store.database)),
-            succession,
             credentials: self.credentials.clone(),
             table: Arc::clone(&self.modules.table),
             info: self.info(),
@@ -323,20 +305,10 @@ impl<'a> Startup<'a> {
             topics: Arc::clone(&self.topics),
             runtimes: self.runtimes.clone(),
             enforced_index: Arc::clone(&self.enforced_index),
-            clock: ClusterClock::with_skew(Arc::clone(&self.app.clock_error))
-                .with_advance(self.app.clock_offset.clone()),
+            calls: self.calls.clone(),
+            initial_nodes: self.app.initial_nodes,
         };
-        let (waiting, waits_for_cluster) = oneshot::channel();
-        let mut joining = Box::pin(joiner.join(listener, waiting));
-        // The admin API normally starts once the node is serving. If joining is slow, start it early so that operators
-        // can find out why.
-        let cluster = tokio::select! {
-            joined = &mut joining => joined?,
-            Ok(view) = waits_for_cluster => {
-                self.serve_operators(view)?;
-                joining.await?
-            }
-        };
+        let cluster = Box::pin(joiner.join(listener)).await?;
         self.phase.send_replace(NodePhase::Starting);
         Ok(cluster)
     }
@@ -352,7 +324,7 @@ impl<'a> Startup<'a> {
     fn serve_store(&mut self, cluster: &Cluster) {
         if let Some(store) = self.storage.store.clone() {
             let senders = store::outbox_senders(self.app);
-            let serving = store::run(store, cluster.log.clone(), cluster.me.clone(), self.info(), senders);
+            let serving = store::run(store, cluster.log.clone(), self.info(), senders);
             self.tasks.spawn_on(serving.boxed(), self.runtimes.workers.handle());
         }
     }
@@ -365,8 +337,8 @@ impl<'a> Startup<'a> {
             trust: self.credentials.for_nodes.clone(),
             log: cluster.log.clone(),
             membership: cluster.membership.clone(),
-            lease: cluster.lease.term.clone(),
-            lease_end: Arc::clone(&cluster.lease.end),
+            lease: cluster.lease_term.clone(),
+            lease_end: Arc::clone(cluster.log.lease()),
             offers: Arc::clone(&cluster.offers),
             resources,
             topics: Arc::clone(&self.topics),
@@ -403,7 +375,7 @@ impl<'a> Startup<'a> {
             phase: self.phase.clone(),
             workers: self.runtimes.workers.clone(),
             lag: Arc::clone(&self.modules.lag),
-            lease: Arc::clone(&cluster.lease.end),
+            lease: Arc::clone(cluster.log.lease()),
             standby: Arc::clone(&self.standby),
             settings: settings.supervision.clone(),
             evacuation: settings.cluster.abort_when_stuck.then_some(evacuation),
@@ -430,7 +402,7 @@ impl<'a> Startup<'a> {
         self.modules.info.hosting.set(driver.hosting()).ok();
         let _ = self.telemetry.joined.set(metrics::ClusterSources {
             view: cluster.view.clone(),
-            lease: Arc::clone(&cluster.lease.end),
+            lease: Arc::clone(cluster.log.lease()),
             links: driver.links(),
             pauses: driver.pauses(),
             store: self.storage.store.clone(),
@@ -439,22 +411,12 @@ impl<'a> Startup<'a> {
         });
         let following = broadcast::run(Arc::clone(&self.topics), cluster.view.clone(), driver.links());
         self.tasks.spawn_on(following.boxed(), workers.handle());
-        if cluster.is_alone() {
-            // A standalone node has nowhere else to run a module that fails to start, so treat that as a startup
-            // failure. The cause is almost always a misconfiguration.
-            let starting = async {
-                cluster.settled().await;
-                // We can only be sure that we are alone once a quorum has confirmed our lease, even as the only voter.
-                let _ = cluster.lease.term.clone().wait_for(Option::is_some).await;
-                workers.around(driver.start_all()).await
-            };
-            tokio::select! {
-                started = starting => started?,
-                // If another node is running on a copy of our data directory, the lease will never be granted.
-                failure = cluster.failed() => return Err(match failure {
-                    NodeFailure::Evicted(reason) => StartError::Evicted(reason),
-                    failure => StartError::Cluster(failure.to_string()),
-                }),
+        // A standalone node has nowhere else to run a module that fails to start, so treat that as a startup failure.
+        // The cause is almost always a misconfiguration.
+        if cluster.is_alone() && cluster.log.current_state().store.is_settled() {
+            let limit = self.settings.node.start_timeout.get();
+            if tokio::time::timeout(limit, cluster.settled()).await.is_ok() {
+                workers.around(driver.start_all()).await?;
             }
         }
         let (driver_commands, received) = mpsc::channel(4);
@@ -477,7 +439,7 @@ impl<'a> Startup<'a> {
 
     async fn serve_clients(
         &self,
-        port: IngressPort,
+        port: ReservedPort,
         front: Frontend,
         served: &ServiceTable,
     ) -> Result<IngressServer, StartError> {
@@ -522,7 +484,6 @@ impl<'a> Startup<'a> {
             membership: cluster.membership.clone(),
             info: self.info(),
             store: self.storage.store.clone(),
-            has_default_store: self.settings.store.url.expose().is_empty(),
             driver: self.settings.health.check_modules.then(|| driver_commands.clone()),
         };
         let mut checks = readiness.run().boxed();
@@ -532,9 +493,9 @@ impl<'a> Startup<'a> {
         }
     }
 
-    /// Marks the node as ready, or spawns tasks that do so once the state check has passed and there are enough voters.
+    /// Marks the node as ready, or spawns a task that does so once the state check has passed.
     fn become_ready(&mut self, cluster: &Cluster, state_check: StateCheck) {
-        let Self { settings, phase, tasks, .. } = self;
+        let Self { phase, tasks, .. } = self;
         let workers = &self.runtimes.workers;
         let info = Arc::clone(&self.modules.info);
         let mut state_check = await_state_check(state_check, cluster.joined_at, info).boxed();
@@ -542,50 +503,14 @@ impl<'a> Startup<'a> {
         if workers.enter(|| (&mut state_check).now_or_never()).is_none() {
             tasks.spawn_on(state_check, workers.handle());
         }
-        let mut voters = Box::pin(cluster.enough_voters(settings.cluster.max_voters));
-        if (&mut voters).now_or_never().is_some() {
-            phase.send_replace(NodePhase::Serving);
-        } else {
-            phase.send_replace(NodePhase::AwaitingVoters);
-            tasks.spawn(follow_voters(voters, phase.clone()).boxed());
-        }
-        tasks.spawn(follow_loss(cluster.log.lost(), phase.clone()).boxed());
+        phase.send_replace(NodePhase::Serving);
     }
-}
-
-/// Sets the node's phase to `Serving` once the cluster has enough voters.
-///
-/// This waits for at most [`VOTERS_TIMEOUT`], because serving clients is more important than having a full set of
-/// voters.
-async fn follow_voters(voters: impl Future<Output = ()>, phase: watch::Sender<NodePhase>) {
-    if timeout(VOTERS_TIMEOUT, voters).await.is_err() {
-        tracing::warn!("cluster has fewer voters than expected for its size; run `outpost cluster voters` for details");
-    }
-    monitor::change_phase(&phase, NodePhase::AwaitingVoters, NodePhase::Serving);
 }
 
 /// Waits for the state compatibility check to pass, if one is needed, and then allows the node to become ready.
 async fn await_state_check(state_check: StateCheck, joined_at: u64, info: Arc<NodeInfo>) {
     state_check.pass(joined_at).await;
     info.state_check_passed.set(()).ok();
-}
-
-/// Keeps the node's phase at `ClusterLost` for as long as the placement log is lost.
-async fn follow_loss(mut lost: watch::Receiver<Option<LogLoss>>, phase: watch::Sender<NodePhase>) {
-    while lost.changed().await.is_ok() {
-        let restart_helps = lost.borrow_and_update().as_ref().map(|lost| lost.restart_helps);
-        phase.send_if_modified(|phase| {
-            let next = match (*phase, restart_helps) {
-                (
-                    NodePhase::AwaitingVoters | NodePhase::Serving | NodePhase::Failing | NodePhase::ClusterLost { .. },
-                    Some(restart_helps),
-                ) => NodePhase::ClusterLost { restart_helps },
-                (NodePhase::ClusterLost { .. }, None) => NodePhase::Serving,
-                (other, _) => other,
-            };
-            std::mem::replace(phase, next) != next
-        });
-    }
 }
 
 /// Returns this node's routing preferences for replicated modules.

@@ -7,8 +7,8 @@ use std::{io, path::PathBuf};
 use outpost_core::config::Settings;
 use outpost_store::database::StoreLocation;
 
-/// File name of the default SQLite database in the data directory.
-const FILE: &str = "store.db";
+/// The URL of a database that is private to the process.
+pub(super) const IN_MEMORY: &str = "sqlite::memory:";
 
 /// Error returned when `store.url` is invalid. The messages never include the password.
 #[derive(Debug, thiserror::Error)]
@@ -24,39 +24,37 @@ pub(super) enum LocationError {
     #[error(transparent)]
     InvalidPostgresUrl(#[from] outpost_postgres::UrlError),
     #[cfg(not(feature = "sqlite"))]
-    #[error("SQLite support is disabled; enable the `sqlite` feature of `outpost-rs`")]
+    #[error("SQLite support is disabled; enable the `sqlite` feature of `outpost-rs`, or use a PostgreSQL database")]
     SqliteDisabled,
     #[cfg(not(feature = "postgres"))]
     #[error("PostgreSQL support is disabled; enable the `postgres` feature of `outpost-rs`")]
     PostgresDisabled,
 }
 
-/// Resolves the store location from the settings. Returns `None` if neither a URL nor a data directory is set.
-pub(super) fn locate(settings: &Settings) -> Result<Option<StoreLocation>, LocationError> {
-    let url = settings.store.url.expose();
-    let location = match url.split_once(':') {
-        _ if url.is_empty() => {
-            return settings.node.data_dir.as_ref().map(|dir| sqlite(Some(dir.join(FILE)))).transpose();
-        }
+/// Selects the engine for `url`. Also returns the absolute path of the database, if it is a file.
+pub(super) fn locate(url: &str, settings: &Settings) -> Result<(StoreLocation, Option<PathBuf>), LocationError> {
+    match url.split_once(':') {
         #[cfg(outpost_simulation)]
         _ if url == outpost_sqlite::simulated::STORE => {
-            Ok(StoreLocation { engine: outpost_sqlite::simulated::engine(), display_url: url.into() })
+            Ok((StoreLocation { engine: outpost_sqlite::simulated::engine(), display_url: url.into() }, None))
         }
-        Some(("sqlite", ":memory:")) => sqlite(None),
-        Some(("sqlite", path)) => match path.strip_prefix("//").unwrap_or(path) {
-            path if path.is_empty() || path.contains('?') => Err(LocationError::InvalidSqliteUrl),
-            path => sqlite(Some(path.into())),
-        },
-        Some(("postgres" | "postgresql", _)) => postgres(settings),
+        _ if url == IN_MEMORY => Ok((sqlite(None)?, None)),
+        Some(("sqlite", path)) => {
+            let path = path.strip_prefix("//").unwrap_or(path);
+            if path.is_empty() || path.contains('?') {
+                return Err(LocationError::InvalidSqliteUrl);
+            }
+            let file = std::path::absolute(path)?;
+            Ok((sqlite(Some(file.clone()))?, Some(file)))
+        }
+        Some(("postgres" | "postgresql", _)) => Ok((postgres(settings)?, None)),
         _ => Err(LocationError::UnknownScheme),
-    };
-    location.map(Some)
+    }
 }
 
 #[cfg(feature = "sqlite")]
 fn sqlite(file: Option<PathBuf>) -> Result<StoreLocation, LocationError> {
-    let file = file.map(std::path::absolute).transpose()?;
-    let display_url = file.as_ref().map_or("sqlite::memory:".to_owned(), |file| format!("sqlite:{}", file.display()));
+    let display_url = file.as_ref().map_or(IN_MEMORY.to_owned(), |file| format!("sqlite:{}", file.display()));
     Ok(StoreLocation { engine: Arc::new(outpost_sqlite::SqliteEngine::new(file)), display_url })
 }
 

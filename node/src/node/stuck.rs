@@ -9,12 +9,10 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
-use indexmap::IndexMap;
 use outpost_call::supervision::Supervisor;
-use outpost_cluster::{Lifecycle, Members};
+use outpost_cluster::{Lifecycle, view};
 use outpost_placement::{AssignmentChange, Command, Hosting, State, scheduler};
-use outpost_proto::id::{Incarnation, ModuleName, NodeId};
-use outpost_raft::{Leadership, view};
+use outpost_proto::id::{Incarnation, ModuleName};
 use outpost_server::ClusterHandle;
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
@@ -52,7 +50,7 @@ impl Evacuation {
     fn successors(&self, state: &State, module: &ModuleName) -> BTreeMap<ModuleName, Incarnation> {
         let ClusterHandle { members, versions, limits, .. } = &self.view;
         let members = Arc::clone(&members.borrow());
-        let leases = self.view.lease_view(state);
+        let leases = self.view.log.lease_view(state);
         let info = view::scheduling_info(
             state,
             state.spec().1,
@@ -103,56 +101,19 @@ impl Evacuation {
 
 /// Handles the case where all shared workers are stuck.
 ///
-/// Modules cannot be handed over without a worker, so this aborts the process if `may_abort` is set and the cluster can
-/// continue without this node. `modules` lists the modules that are blocking the workers.
+/// Modules cannot be handed over without a worker, so this aborts the process if `may_abort` is set and another node is
+/// ready to take over. `modules` lists the modules that are blocking the workers.
 pub(super) fn handle_blocked_workers(view: &ClusterHandle, modules: &str, may_abort: bool, reported: bool) {
     let by = if modules.is_empty() { "code outside of any module call or task" } else { modules };
     let what = format!("all shared threads have been blocked in {by} for longer than `supervision.stuck_threshold`");
     let members = Arc::clone(&view.members.borrow());
-    if may_abort && cluster_can_continue(&view.me, &members, &view.log.leadership().borrow()) {
+    let mut others = members.iter().filter(|(node, member)| **node != view.me && member.alive);
+    if may_abort && others.any(|(_, member)| member.lifecycle == Lifecycle::Ready) {
         tracing::error!("{what}; aborting so that other nodes can take over (`cluster.abort_when_stuck`)");
         std::process::abort();
     }
     // The monitor calls this function on every sample, so only log when the workers first become stuck.
     if !reported {
         tracing::error!("{what}; move blocking work to a module with dedicated `threads`");
-    }
-}
-
-/// Returns `true` if the cluster can continue without this node, which requires another ready node and a quorum of live
-/// voters.
-fn cluster_can_continue(me: &NodeId, members: &Members, leadership: &Leadership) -> bool {
-    let others: IndexMap<_, _> = members.iter().filter(|(node, member)| *node != me && member.alive).collect();
-    let serves = others.values().any(|member| member.lifecycle == Lifecycle::Ready);
-    let votes = leadership.voters.values().filter(|node| others.contains_key(node)).count();
-    serves && votes > leadership.voters.len() / 2
-}
-
-#[cfg(test)]
-mod tests {
-    use outpost_cluster::Member;
-
-    use super::*;
-
-    #[test]
-    fn cluster_survives_only_if_other_live_voters_form_a_quorum() {
-        let names = ["a", "b", "c"].map(|name| NodeId::parse(name).unwrap());
-        let can_continue = |alive: &[&str], voters: &[&str]| {
-            let member = |name: &NodeId| Member {
-                alive: alive.contains(&name.as_str()),
-                lifecycle: Lifecycle::Ready,
-                ..Member::new(1, "127.0.0.1:1".parse().unwrap())
-            };
-            let members = names.iter().map(|name| (name.clone(), Arc::new(member(name)))).collect();
-            let voters = names.iter().filter(|name| voters.contains(&name.as_str())).cloned();
-            let voters = (1..).zip(voters).collect();
-            let mut leadership = Leadership::default();
-            leadership.voters = voters;
-            cluster_can_continue(&names[0], &members, &leadership)
-        };
-        assert!(!can_continue(&["a"], &["a"]), "a single-node cluster cannot survive");
-        assert!(!can_continue(&["a", "b"], &["a"]), "the cluster cannot lose its only voter");
-        assert!(!can_continue(&["a", "b"], &["a", "b", "c"]), "one of three voters is not a quorum");
-        assert!(can_continue(&["a", "b", "c"], &["a", "b", "c"]));
     }
 }

@@ -41,6 +41,11 @@ pub fn set_store_faults(app: &mut App, faults: Arc<Mutex<StoreFaults>>) {
     app.store_faults = faults;
 }
 
+/// Delays the first placement until `count` nodes have joined, so that the modules are spread across them.
+pub fn set_initial_nodes(app: &mut App, count: usize) {
+    app.initial_nodes = count;
+}
+
 /// Makes a new module of entities in-memory and unsharded, while still letting a test choose its class and shards.
 #[must_use]
 pub fn clear_entity_defaults(mut module: Module) -> Module {

@@ -286,8 +286,6 @@ impl FakeCluster {
                 cordoned: false,
                 condition: NodeCondition::Ready,
                 may_discard_state: false,
-                store_problem: None,
-                must_release_store: false,
                 modules: std::sync::Arc::new(
                     modules
                         .iter()

@@ -2,7 +2,7 @@ use outpost_proto::id::{NodeId, Timestamp};
 
 use super::*;
 use crate::{
-    Command, HostingKind, MethodKeys, ModuleDeclaration, MoveCause, Node, Proposal, Registration, Sharding, Split,
+    Command, HostingKind, MethodKeys, ModuleDeclaration, MoveCause, Proposal, Registration, Sharding, Split,
     StateClass,
     scheduler::world::{node, node_record},
 };
@@ -53,17 +53,13 @@ impl TwoNodeCluster {
                 sharding: Some(Sharding { count: 2, keys: MethodKeys::default() }),
                 ..ModuleDeclaration::new(HostingKind::Exclusive, class)
             };
-            let record = Node {
-                marker: name.to_owned(),
-                raft_id: u64::from(name.as_bytes()[0]),
-                ..node_record(1, BTreeMap::from([(cart(), declared)]))
-            };
+            let record = node_record(1, BTreeMap::from([(cart(), declared)]));
             world.log(Command::Register(Registration {
                 node: node(name),
                 record,
                 new_interfaces: BTreeMap::new(),
                 compared: 0,
-                before: Vec::new(),
+                is_only_process: true,
             }));
             world.cores.insert(
                 node(name),

@@ -64,7 +64,7 @@ pub enum FilterReason<'a> {
     },
     Left,
     Unfit(&'a str),
-    /// The node cannot reach the cluster's store, or its version of the module does not use the store.
+    /// The node's version of the module does not use the store.
     Store(&'a str),
     Unresponsive,
     Draining,
@@ -265,7 +265,7 @@ impl<'a> SchedulingContext<'a> {
         let unfit = unfit.map(|problem| FilterReason::Unfit(problem));
         let is_in_store =
             self.assignment(module).is_some_and(|assignment| assignment.state_location == Some(StateLocation::Store));
-        let store = info.store_unavailable_reason(module, is_in_store, is_hosted).map(FilterReason::Store);
+        let store = info.store_unavailable_reason(module, is_in_store).map(FilterReason::Store);
         self.violated_rule(module, node, info)
             .or(info.condition.filter_reason())
             .or(store)
@@ -323,8 +323,11 @@ impl<'a> SchedulingContext<'a> {
     pub(crate) fn may_recover(&self, module: &ModuleName, node: &NodeId) -> bool {
         let Some(info) = self.info.nodes.get(node) else { return false };
         let incarnation = Incarnation { node: node.clone(), generation: info.generation };
+        // Replicas need no lease, so a node that is cut off keeps serving its own clients (INV-33).
+        let is_everywhere = self.rules.get(module).and_then(|rules| rules.kind.replicas()) == Some(ReplicaCount::Every);
+        let keeps_running = is_everywhere && self.info.reports.running_without_lease.contains(node);
         info.condition == NodeCondition::Unresponsive
-            && !self.info.has_ended(&incarnation)
+            && (keeps_running || !self.info.has_ended(&incarnation))
             && self.violated_rule(module, node, info).is_none()
     }
 
@@ -438,11 +441,8 @@ impl NodeSchedulingInfo {
     }
 
     /// Returns the reason a module or shard would be unable to load its stored state on this node, if any.
-    fn store_unavailable_reason(&self, name: &ModuleName, is_in_store: bool, is_hosted: bool) -> Option<&str> {
+    fn store_unavailable_reason(&self, name: &ModuleName, is_in_store: bool) -> Option<&str> {
         let declared = self.modules.get(name.module())?;
-        if declared.uses_store {
-            return if is_hosted && !self.must_release_store { None } else { self.store_problem.as_deref() };
-        }
         let starts_empty = is_in_store && declared.ignores_store() && !self.leaving_store.contains(name.module());
         starts_empty.then_some(
             "the node's version of the module is not durable and would ignore the state in the store; deploy a \

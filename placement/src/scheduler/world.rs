@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_proto::{
-    id::{Epoch, Incarnation, ModuleName, NodeId, Timestamp},
+    id::{Incarnation, ModuleName, NodeId, Timestamp},
     protocol::ProtocolLevel,
 };
 
@@ -35,12 +35,7 @@ pub fn declared(kind: HostingKind, stateful: bool) -> ModuleDeclaration {
 pub fn node_record(generation: u64, modules: BTreeMap<ModuleName, ModuleDeclaration>) -> Node {
     Node {
         generation,
-        marker: String::new(),
-        marker_since: 0,
-        raft_id: generation,
-        persistent: true,
-        start: String::new(),
-        epochs_above: Epoch::default(),
+        stopped_since: 0,
         lease_ms: 0,
         labels: BTreeMap::new(),
         application: "shop".to_owned(),
@@ -53,8 +48,6 @@ pub fn node_record(generation: u64, modules: BTreeMap<ModuleName, ModuleDeclarat
         left: false,
         left_at: Timestamp(0),
         protocol: ProtocolLevel::CURRENT,
-        store: None,
-        store_since: Timestamp::MIN,
         build: String::new(),
         overrides: Vec::new(),
         needs_state_check: false,
@@ -117,7 +110,6 @@ impl SchedulerWorld {
         let name = node(name);
         let generation = self.state.nodes.get(&name).map_or(1, |node| node.generation + 1);
         let record = Node {
-            raft_id: self.state.nodes.get(&name).map_or(self.state.index + 1, |node| node.raft_id),
             labels: labels.iter().map(|(label, value)| ((*label).to_owned(), (*value).to_owned())).collect(),
             version: self.version.clone(),
             ..node_record(generation, self.program.clone())
@@ -127,7 +119,7 @@ impl SchedulerWorld {
             record,
             new_interfaces: BTreeMap::new(),
             compared: 0,
-            before: Vec::new(),
+            is_only_process: true,
         }));
         let observed = NodeReport {
             avoids: BTreeMap::new(),

@@ -32,7 +32,7 @@ impl State {
     /// Returns the cluster's claim on the data of a module. Shards share the claim of their module.
     pub fn claim(&self, module: &ModuleName) -> OwnershipClaim {
         let adopted = self.adoptions.get(module.module()).cloned();
-        adopted.unwrap_or_else(|| OwnershipClaim { owner: self.lineage().to_owned(), replaces: Vec::new() })
+        adopted.unwrap_or_else(|| OwnershipClaim { owner: self.cluster.clone(), replaces: Vec::new() })
     }
 
     pub(super) fn adopt(&mut self, index: u64, module: &ModuleName, from: &str) -> EventDraft {
@@ -41,7 +41,7 @@ impl State {
         if !replaces.iter().any(|replaced| replaced == from) {
             replaces.extend([owner, from.to_owned()]);
             self.adoptions
-                .insert(module.clone(), OwnershipClaim { owner: format!("{}.{index}", self.lineage()), replaces });
+                .insert(module.clone(), OwnershipClaim { owner: format!("{}.{index}", self.cluster), replaces });
         }
         EventDraft::new("adopted", format!("adopted data of {module} from cluster {from}")).about(module)
     }

@@ -1,6 +1,4 @@
 //! Tracks the runs of scheduled jobs, so that each occurrence runs on only one node in the cluster.
-//!
-//! Runs are recorded in the log, so that jobs don't need a database.
 
 use outpost_proto::{
     delivery::Attempts,
@@ -10,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{EventDraft, Rejection, State};
 
-/// The replicated state of a scheduled job.
+/// The state of a scheduled job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
     /// Index of the entry that last changed this record.

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use outpost_proto::id::{Epoch, Incarnation, ModuleName, NodeId, Timestamp};
+use outpost_proto::id::{Incarnation, ModuleName, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{KnownInterface, Node, Rejection, State, event_draft::EventDraft};
-use crate::{assignment::Hosting, interface::Interface, spec::StateClass};
+use crate::{assignment::Hosting, interface::Interface};
 
 /// A request to register a node that has started or restarted.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -17,32 +17,19 @@ pub struct Registration {
     pub new_interfaces: BTreeMap<String, Interface>,
     /// Log index of the state that the node used for its compatibility check.
     pub compared: u64,
-    /// IDs of the earlier processes that used the node's data directory, going back to the last one known to the
-    /// cluster.
-    pub before: Vec<String>,
+    /// Whether the process holds a lock on the node's name, which proves that all earlier processes have stopped.
+    pub is_only_process: bool,
 }
 
 impl State {
     pub(super) fn register(&mut self, registration: &Registration, at: Timestamp) -> Result<EventDraft, Rejection> {
-        let Registration { node, before, .. } = registration;
+        let Registration { node, is_only_process, .. } = registration;
         let mut record = registration.record.clone();
-        if self.is_closed {
-            return Err(Rejection::Closed);
-        }
-        if self.retired.contains(&record.raft_id) {
-            return Err(Rejection::Retired(node.clone()));
-        }
-        // Two nodes with the same Raft ID would be indistinguishable.
-        let taken =
-            |(other, known): &(&NodeId, &Node)| *other != node && !known.left && known.raft_id == record.raft_id;
-        if let Some((of, _)) = self.nodes.iter().find(taken) {
-            return Err(Rejection::DataDirCopied { node: node.clone(), of: of.clone() });
-        }
-        record.marker_since = record.generation;
+        record.stopped_since = if *is_only_process { 0 } else { record.generation };
         let mut text = format!("{node} joined the cluster");
         if let Some(known) = self.nodes.get(node) {
             // This is a retry of a registration whose response was lost.
-            if known.generation == record.generation && known.marker == record.marker {
+            if known.generation == record.generation && !known.left {
                 return Ok(EventDraft::new("node-joined", text).on(node));
             }
             if known.generation >= record.generation {
@@ -52,23 +39,14 @@ impl State {
                     seen: record.generation,
                 });
             }
-            if known.marker == record.marker {
-                // A directory that doesn't know about the last registered start must have been copied before that
-                // start.
-                if !known.start.is_empty() && !before.contains(&known.start) {
-                    return Err(Rejection::DataDirCopied { node: node.clone(), of: node.clone() });
-                }
-            }
-            // In both cases, the earlier processes are known to have stopped, so their leases can be ignored.
-            if known.marker == record.marker || known.left {
-                record.marker_since = known.marker_since;
+            if known.left {
+                record.stopped_since = record.stopped_since.min(known.stopped_since);
             }
             // Cordons and drains persist across restarts.
             record.cordoned = known.cordoned;
             record.draining = known.draining;
             record.may_discard_state = known.may_discard_state;
-            let with = if known.raft_id == record.raft_id { "" } else { " with a different data directory" };
-            text = format!("{node} restarted{with}");
+            text = format!("{node} restarted");
         }
         // Run all checks that can fail before modifying anything, because a rejected command must leave the state
         // unchanged.
@@ -84,15 +62,9 @@ impl State {
             self.index
         });
         if let Some(replaced) = self.nodes.get(node).cloned() {
-            // The node came back with a different data directory, so the old one must never rejoin.
-            if replaced.raft_id != record.raft_id {
-                self.retired.insert(replaced.raft_id);
-            }
             self.remove_from_changed_modules(node, &replaced, &record);
         }
-        self.raise_epoch_floor(record.epochs_above);
         self.record_shard_keys(&record);
-        record.store_since = at;
         record.needs_state_check = self.needs_state_check(node, &record);
         let replaced = self.nodes.insert(node.clone(), record);
         self.update_orphans(&replaced.map(|replaced| replaced.modules).unwrap_or_default(), at);
@@ -163,29 +135,6 @@ impl State {
         Ok(())
     }
 
-    /// Ensures that all new epochs are greater than `above`.
-    ///
-    /// Durable modules are moved to a higher epoch immediately, because their current epoch may already have been used
-    /// in their database. This is safe because their state is persisted.
-    fn raise_epoch_floor(&mut self, above: Epoch) {
-        if above <= self.epochs_above {
-            return;
-        }
-        self.epochs_above = above;
-        let classes: BTreeMap<ModuleName, StateClass> =
-            self.declared().into_iter().map(|(module, declared)| (module.clone(), declared.state)).collect();
-        for (module, assignment) in &mut self.assignments {
-            let Hosting::Exclusive { since, active, from: None, .. } = &mut assignment.hosting else { continue };
-            if assignment.epoch <= above && classes.get(module.module()) == Some(&StateClass::Durable) {
-                *since = above.next();
-                *active = false;
-                assignment.version = self.index;
-                assignment.epoch = above.next();
-                assignment.fence = above.next();
-            }
-        }
-    }
-
     /// Removes a restarted node as a host of any replicated module whose interface changed with the restart, unless the
     /// node is the module's only host.
     ///
@@ -210,7 +159,6 @@ impl State {
             record.left_at = at;
         }
         let program = record.modules.clone();
-        self.is_closed = self.is_diskless() && self.incarnations().next().is_none();
         self.update_orphans(&program, at);
         self.drop_interfaces();
         Ok(EventDraft::new("node-left", format!("{node} left the cluster")).on(node))
@@ -235,8 +183,6 @@ impl State {
         if !record.left && is_referenced {
             return Err(Rejection::NodeInUse(node.clone()));
         }
-        let raft_id = record.raft_id;
-        self.retired.insert(raft_id);
         self.nodes.remove(node);
         self.drop_interfaces();
         Ok(EventDraft::new("node-removed", format!("removed {node} from the cluster")).on(node))
@@ -278,7 +224,11 @@ impl State {
     }
 
     /// Removes the interfaces that are no longer used by any node.
-    pub(super) fn drop_interfaces(&mut self) {
+    fn drop_interfaces(&mut self) {
+        // After a shutdown of all nodes, the next version is checked against the one that ran last.
+        if self.programs().next().is_none() {
+            return;
+        }
         let declarations = self.programs().flat_map(|program| program.values());
         let used: BTreeSet<String> = declarations.filter_map(|declared| declared.interface.clone()).collect();
         self.interfaces.retain(|digest, _| used.contains(digest));

@@ -6,7 +6,7 @@ use indexmap::{IndexMap, IndexSet};
 use outpost_proto::id::{ModuleName, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::{Command, Declarations, ModuleDeclaration, Node, Proposal, State};
+use super::{Declarations, ModuleDeclaration, Node, State};
 use crate::spec::{HostingKind, StateClass};
 
 /// A compact form of [`State`] that serializes each distinct program only once.
@@ -81,26 +81,6 @@ impl State {
         all.filter(move |program| seen.insert(Arc::as_ptr(program)))
     }
 
-    /// Compacts a registration by removing its module list. Returns the result and a node from which the list can be
-    /// restored.
-    ///
-    /// Returns `None` if the proposal is not a registration or if no registered node runs the same program.
-    pub fn abridge(&self, proposal: &Proposal) -> Option<(Proposal, NodeId)> {
-        let mut abridged = matches!(proposal.command, Command::Register(_)).then(|| proposal.clone())?;
-        let program = std::mem::take(program_of(&mut abridged)?);
-        let (same, _) = self.nodes.iter().find(|(_, node)| node.modules == program)?;
-        Some((abridged, same.clone()))
-    }
-
-    /// Restores a registration that was compacted by [`State::abridge`].
-    ///
-    /// Returns `None` if `same_as` is not a known node or if the proposal is not a registration.
-    pub fn complete(&self, mut proposal: Proposal, same_as: &str) -> Option<Proposal> {
-        let (_, same) = self.nodes.iter().find(|(name, _)| name.as_str() == same_as)?;
-        *program_of(&mut proposal)? = Arc::clone(&same.modules);
-        Some(proposal)
-    }
-
     /// Deduplicates module declarations so that nodes running the same program share one allocation.
     pub fn share_programs(&mut self) {
         let mut distinct: Vec<Declarations> = Vec::new();
@@ -110,12 +90,5 @@ impl State {
                 None => distinct.push(Arc::clone(&node.modules)),
             }
         }
-    }
-}
-
-fn program_of(proposal: &mut Proposal) -> Option<&mut Declarations> {
-    match &mut proposal.command {
-        Command::Register(registration) => Some(&mut registration.record.modules),
-        _ => None,
     }
 }

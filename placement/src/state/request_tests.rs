@@ -29,9 +29,12 @@ fn retried_request_is_applied_once_and_returns_original_result() {
 #[test]
 fn delayed_duplicate_does_not_undo_later_request() {
     let mut state = State::default();
-    let first = operator_request(7, Command::SetVoters { count: 3 });
+    let module = ModuleName::parse("mail").unwrap();
+    let method = "/shop.v1.Mail/Send".to_owned();
+    let pause = Command::PauseMethod { module: module.clone(), method: method.clone(), reason: String::new() };
+    let first = operator_request(7, pause);
     state.apply(1, &first).unwrap();
-    state.apply(2, &operator_request(8, Command::SetVoters { count: 5 })).unwrap();
+    state.apply(2, &operator_request(8, Command::ResumeMethod { module, method, reason: String::new() })).unwrap();
     assert_eq!(state.apply(3, &first), Ok(1));
-    assert_eq!(state.desired_voters, 5);
+    assert!(state.paused_methods.is_empty());
 }

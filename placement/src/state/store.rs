@@ -1,289 +1,310 @@
-//! Tracks which store holds the cluster's durable state and which store each node is connected to, and rejects program
-//! versions that would ignore stored state.
+//! Tracks which copy of the store the cluster uses, and how it recovers when that changes.
 //!
-//! A standby, a restored backup and a clone all have the ID of the store that they were copied from, so the cluster
-//! also records an *instance*, which changes whenever the database restarts or fails over.
+//! A standby, a restored backup and a clone all have the ID of the store that they were copied from, along with a prefix
+//! of its placement log. The log therefore also records an *instance*, which changes whenever the database restarts or
+//! fails over. The entries that a new instance lacks may have assigned modules and used epochs:
 //!
-//! Comparing contents would not work: a fresh copy has every commit that a new node could look for, and a logical
-//! replica keeps receiving them. The price is a round through the log after each database restart, and a wait for the
-//! lease of any node that crashed at the same time.
+//! ```text
+//!  in use ── ChangeStore: skips indexes and epochs ──▶ recovering: reassigns nothing ── RecoverStore ──▶ in use
+//!    │  ▲
+//!    │  └── AdoptStore, FollowStore
+//!    └─ AbandonStore ─▶ abandoned: no leases, no commits
+//! ```
 //!
-//! **Invariant (INV-20):** the cluster only switches to another instance by itself once no node is still using the
-//! current one, and never to an instance that was seen running alongside it.
+//! **Invariant (INV-20):** of two copies whose nodes can see each other, one is abandoned. A copy only wins if a running
+//! node has followed it there, or if an operator has adopted it.
 
-use outpost_proto::id::{Incarnation, ModuleName, NodeId, Timestamp};
+use std::collections::BTreeSet;
+
+use outpost_proto::id::{Epoch, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::{ModuleDeclaration, Node, Proposal, Rejection, State, event_draft::EventDraft};
-use crate::{
-    assignment::StateLocation,
-    overrides::{Override, RolloutCheck},
-};
+use super::{Command, Proposal, Rejection, State, event_draft::EventDraft};
+use crate::assignment::{AssignmentChange, Hosting, StateLocation};
 
-/// The identity of a store that a node has connected to.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Maximum number of earlier instances to remember.
+const MAX_ANCESTORS: usize = 8;
+
+/// The store that holds the placement log.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownStore {
     /// Random ID that was generated when the store's tables were created.
     pub id: String,
-    /// Distinguishes the database from other copies of the same store.
-    #[serde(default)]
-    pub instance: String,
-    /// Human-readable location of the store.
-    pub place: String,
+    pub lineage: StoreLineage,
+    /// Index of the latest [`Command::ChangeStore`], or 0 if the store has never changed.
+    pub changed_at: u64,
+    /// Index of the entry before that one. Later entries of the previous instance have been lost.
+    pub kept_until: u64,
+    /// The server's place in the history of its database, or an empty string if it doesn't reveal it. An instance with
+    /// the same timeline as the previous one is the result of a restart.
+    pub timeline: String,
+    pub recovery: Option<StoreRecovery>,
+    /// The reason why this copy must not be used, if it has been abandoned.
+    pub abandoned: Option<String>,
 }
-
-/// The store that a node is connected to, or the reason why it cannot reach any.
-pub type StoreReachability = Result<KnownStore, String>;
 
 impl KnownStore {
-    /// Returns `true` if the store is a SQLite database, which cannot be shared with nodes on other machines.
-    pub fn is_sqlite(&self) -> bool {
-        self.place.starts_with("sqlite:")
-    }
-
-    /// Returns `true` if both refer to the same instance of the same store, possibly by different URLs.
-    pub fn is_same_as(&self, other: &Self) -> bool {
-        self.id == other.id && self.instance == other.instance
+    /// Returns `true` if the store is neither recovering nor abandoned.
+    pub fn is_settled(&self) -> bool {
+        self.recovery.is_none() && self.abandoned.is_none()
     }
 }
 
-/// An instance of the store that the cluster must not switch to by itself.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoreCopy {
-    instance: String,
-    /// Location of the copy, if it differs from the original's. This identifies the copy after it has restarted.
-    place: Option<String>,
-    /// The node that could still commit to the original, or `None` if the copy is an instance that the cluster has left.
-    witness: Option<Incarnation>,
+/// The time after a change of the store in which leases from the previous instance may still be in use.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreRecovery {
+    /// The processes that were members of the cluster when the store changed.
+    pub processes: BTreeSet<Incarnation>,
+    /// Whether entries may have been lost, in which case there may be other processes as well.
+    pub may_have_lost_entries: bool,
 }
 
-impl StoreCopy {
-    fn matches(&self, store: &KnownStore) -> bool {
-        self.instance == store.instance || self.place.as_ref() == Some(&store.place)
-    }
+/// An instance of the store, and its relation to earlier ones.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StoreLineage {
+    pub instance: String,
+    /// The instances that this one descends from, oldest first.
+    pub ancestors: Vec<String>,
+    /// The ancestors that this instance is known to have replaced, because a running node has followed its `store.url`
+    /// from there, or because an operator has said so.
+    pub replaced: BTreeSet<String>,
 }
 
-/// Maximum number of copies to remember.
-const MAX_COPIES: usize = 16;
-
-impl Node {
-    /// Returns the store that the node is connected to, unless it has left the cluster.
-    fn connected_store(&self) -> Option<&KnownStore> {
-        if self.left { None } else { self.store.as_ref()?.as_ref().ok() }
+impl StoreLineage {
+    /// Returns `true` if this instance descends from `instance`, and may be a clone of it.
+    pub fn is_copy_of(&self, instance: &str) -> bool {
+        self.ancestors.iter().any(|ancestor| ancestor == instance) && !self.replaced.contains(instance)
     }
 }
 
 impl State {
-    /// Returns the reason why `node` cannot host modules that use the store, or `None` if it can.
-    pub fn store_problem(&self, node: &Node) -> Option<String> {
-        let own = match node.store.as_ref()? {
-            Ok(own) => own,
-            Err(problem) => return Some(problem.clone()),
+    /// Rejects a command that could conflict with a lost entry, or with what happens on another copy of the store.
+    ///
+    /// # Errors
+    /// Returns an error if the command concerns a single owner, and the store is recovering or abandoned.
+    pub fn check_store(&self, command: &Command) -> Result<(), Rejection> {
+        let needs_single_owner = match command {
+            Command::Assignment {
+                module, change: AssignmentChange::Replicate(_) | AssignmentChange::Pool(_), ..
+            } => self.assignments.get(module).is_some_and(|it| matches!(it.hosting, Hosting::Exclusive { .. })),
+            Command::Assignment { .. } | Command::Split(_) | Command::Job { .. } | Command::RemoveNode(_) => true,
+            _ => false,
         };
-        let recorded = self.store.as_ref().filter(|recorded| !recorded.is_same_as(own))?;
-        let KnownStore { id, instance, place } = own;
-        Some(if *id != recorded.id {
-            format!(
-                "the node is connected to store {id} at {place}, but the cluster's data is in store {} at {}; set the \
-                 same `store.url` on all nodes, or run `outpost cluster adopt-store {id}` to switch to the data in \
-                 this store",
-                recorded.id, recorded.place,
-            )
-        } else if self.is_store_copy(own) {
-            format!(
-                "the node is connected to a copy of the store at {place}, such as a clone or a former primary, but the \
-                 latest data is at {}; make `store.url` lead to that database, or run `outpost cluster adopt-store \
-                 {instance} --leave-pending` to switch to the copy and lose the changes that it lacks",
-                recorded.place,
-            )
-        } else {
-            let users: Vec<String> = self.store_users().map(|user| user.node.to_string()).collect();
-            format!(
-                "the database at {place} has restarted, failed over or is a copy; waiting for the other nodes ({}) to \
-                 reconnect or to lose their leases",
-                users.join(", "),
-            )
-        })
-    }
-
-    /// Returns `true` if the node's store problem cannot go away without an operator.
-    ///
-    /// A copy at the same location as the original doesn't count. During a failover, a load balancer can route to both
-    /// servers for a few seconds, and the node will soon be joined by the others or follow them.
-    pub(crate) fn has_wrong_store(&self, node: &Node) -> bool {
-        let Some((own, recorded)) = node.connected_store().zip(self.store.as_ref()) else { return false };
-        let is_elsewhere = self.store_copies.iter().any(|copy| copy.place.as_ref() == Some(&own.place));
-        own.id != recorded.id || (!own.is_same_as(recorded) && is_elsewhere)
-    }
-
-    fn is_store_copy(&self, store: &KnownStore) -> bool {
-        self.store_copies.iter().any(|copy| copy.matches(store))
-    }
-
-    /// Returns another instance of the cluster's store that some node has connected to, and that might be the successor
-    /// of the current one.
-    pub fn next_store(&self) -> Option<KnownStore> {
-        let recorded = self.store.as_ref()?;
-        self.find_store(|store| store.id == recorded.id && !store.is_same_as(recorded) && !self.is_store_copy(store))
-    }
-
-    /// Returns the nodes that last reported being connected to the cluster's current store.
-    pub fn store_users(&self) -> impl Iterator<Item = Incarnation> {
-        let users = self.nodes.iter().filter(|(_, record)| {
-            record.connected_store().zip(self.store.as_ref()).is_some_and(|(own, recorded)| own.is_same_as(recorded))
-        });
-        users.map(|(node, record)| Incarnation { node: node.clone(), generation: record.generation })
-    }
-
-    /// Checks that a registering node does not ignore stored state for any of its modules.
-    ///
-    /// A rollout that makes a module durable can still be rolled back while another node is running the previous
-    /// version. Shards that have already moved into the store then wait for a durable version to return.
-    ///
-    /// Returns the modules that are allowed to start empty because of an override.
-    pub(super) fn check_state_classes(&self, node: &NodeId, record: &Node) -> Result<Vec<ModuleName>, Rejection> {
-        let others = || self.nodes.iter().filter(|(other, known)| *other != node && !known.left);
-        let abandons_store = |module: &&ModuleName| {
-            let theirs = || others().filter_map(|(_, known)| known.modules.get(*module));
-            let mut shards = self.assignments.iter().filter(|(shard, _)| shard.module() == module.as_str());
-            let is_stored = shards.any(|(_, shard)| shard.state_location == Some(StateLocation::Store))
-                || theirs().any(|declared| declared.uses_store);
-            is_stored && !theirs().any(ModuleDeclaration::ignores_store)
-        };
-        let outside = record.modules.iter().filter(|(_, declared)| declared.ignores_store());
-        let mut leaving = Vec::new();
-        for module in outside.map(|(module, _)| module).filter(abandons_store) {
-            let allowed_by =
-                Override::new(RolloutCheck::NotDurable, module, &[&record.version, &self.returns_to_store.to_string()]);
-            if !self.leaving_store.contains(module) && !record.overrides.contains(&allowed_by) {
-                return Err(Rejection::NotDurable { module: module.clone(), allowed_by });
-            }
-            leaving.push(module.clone());
+        if !needs_single_owner || self.store.is_settled() {
+            return Ok(());
         }
-        Ok(leaving)
+        Err(self.store.abandoned.clone().map_or(Rejection::StoreRecovering, Rejection::StoreAbandoned))
     }
 
-    /// Records which modules are no longer durable in a new node's program, and clears the record for modules that are
-    /// durable again.
-    pub(super) fn update_leaving_store(&mut self, record: &Node, leaving: Vec<ModuleName>) {
-        for (module, declared) in record.modules.iter() {
-            if declared.uses_store && self.leaving_store.remove(module) {
-                self.returns_to_store += 1;
+    /// Starts a recovery, and raises every epoch to the index of this entry. `previous` is the index of the entry before.
+    pub(super) fn change_store(&mut self, instance: &str, timeline: &str, previous: u64) -> EventDraft {
+        let lineage = &mut self.store.lineage;
+        let is_restart = lineage.instance != instance && !timeline.is_empty() && self.store.timeline == timeline;
+        let mut text = "the placement log has gone back in time, so the database must have been restored".to_owned();
+        if lineage.instance != instance {
+            lineage.ancestors.push(std::mem::replace(&mut lineage.instance, instance.to_owned()));
+            if lineage.ancestors.len() > MAX_ANCESTORS {
+                lineage.replaced.remove(&lineage.ancestors.remove(0));
+            }
+            let cause = if is_restart { "restarted or been copied" } else { "failed over or been restored" };
+            text = format!("the database has {cause} (instance {instance})");
+        }
+        self.store.changed_at = self.index;
+        self.store.kept_until = previous;
+        timeline.clone_into(&mut self.store.timeline);
+        let mut recovery = self.store.recovery.take().unwrap_or_default();
+        recovery.processes.extend(self.incarnations());
+        recovery.may_have_lost_entries |= !is_restart;
+        self.store.recovery = Some(recovery).filter(|recovery| *recovery != StoreRecovery::default());
+        self.epochs_above = Epoch(self.index);
+        for assignment in self.assignments.values_mut() {
+            assignment.version = self.index;
+            // The two ends of a handover identify it by its epoch.
+            if assignment.source().is_none() {
+                assignment.epoch = self.epochs_above;
             }
         }
-        self.leaving_store.extend(leaving);
+        EventDraft::new("store-changed", text)
     }
 
-    /// Records the first store that any node connects to, and switches to another instance of it once no node is using
-    /// the current one. Returns an event if the cluster switched.
-    pub(super) fn follow_store(&mut self, at: Timestamp) -> Option<EventDraft> {
-        let Some(recorded) = &self.store else {
-            self.store = self.find_store(|_| true);
-            return None;
-        };
-        // A location that leads to the cluster's database is no longer a copy, and must be able to follow a restart.
-        for own in self.nodes.values().filter_map(Node::connected_store).filter(|own| own.is_same_as(recorded)) {
-            self.store_copies.retain(|copy| !copy.matches(own));
-        }
-        let next = self.next_store()?;
-        if self.store_users().next().is_some() {
-            return None;
-        }
-        let text =
-            format!("the database at {} restarted or failed over; switched to instance {}", next.place, next.instance);
-        self.switch_store(next, at);
-        Some(EventDraft::new("store-switched", text))
-    }
-
-    fn switch_store(&mut self, store: KnownStore, at: Timestamp) {
-        // If the previous instance is ever reached again, it is a former primary that was left running.
-        if let Some(KnownStore { instance, .. }) = self.store.replace(store) {
-            self.remember_copy(StoreCopy { instance, place: None, witness: None });
-        }
-        self.store_switched_at = Some(at);
-    }
-
-    fn remember_copy(&mut self, copy: StoreCopy) {
-        if self.store_copies.len() >= MAX_COPIES {
-            // Most instances that the cluster has left are gone for good, so forget those first.
-            let oldest = self.store_copies.iter().position(|known| known.witness.is_none());
-            self.store_copies.remove(oldest.unwrap_or_default());
-        }
-        self.store_copies.push(copy);
-    }
-
-    pub(super) fn report_store(
+    /// Ends the recovery that began at `changed_at`. The `missing` nodes have not reached the new instance.
+    pub(super) fn recover_store(
         &mut self,
-        reporter: &Incarnation,
-        store: &StoreReachability,
-        at: Timestamp,
+        proposal: &Proposal,
+        changed_at: u64,
+        missing: &[NodeId],
     ) -> Result<EventDraft, Rejection> {
-        let node = &reporter.node;
-        let record = self.nodes.get_mut(node).filter(|record| record.generation == reporter.generation);
-        let record = record.ok_or_else(|| Rejection::UnknownNode(node.clone()))?;
-        let previous = record.store.replace(store.clone());
-        // A different error message doesn't start a new outage.
-        if store.is_ok() || !matches!(previous, Some(Err(_))) {
-            record.store_since = at;
+        if changed_at != self.store.changed_at || self.store.recovery.is_none() {
+            return Err(Rejection::StoreChanged);
         }
-        let text = match store {
-            Ok(own @ KnownStore { id, instance, place }) => {
-                // If the node vouched for the original and has now arrived at the copy by itself, this was a failover.
-                self.store_copies.retain(|copy| !(copy.matches(own) && copy.witness.as_ref() == Some(reporter)));
-                format!("{node} connected to store {id} (instance {instance}) at {place}")
-            }
-            Err(problem) => format!("{node}: {problem}"),
-        };
-        Ok(EventDraft::new("store-connected", text).on(node))
-    }
-
-    /// Records that `witness` could still commit to the cluster's store after `instance` had appeared.
-    pub(super) fn reject_store_copy(&mut self, witness: &Incarnation, instance: &str) -> Result<EventDraft, Rejection> {
-        let original = self.nodes.get(&witness.node).and_then(Node::connected_store).cloned();
-        let mut connected = self.nodes.values().filter_map(Node::connected_store);
-        let copy = connected.find(|store| store.instance == instance && !self.is_store_copy(store)).cloned();
-        let (original, copy) = match original.zip(copy) {
-            Some((original, copy))
-                if !original.is_same_as(&copy) && self.store_users().any(|user| user == *witness) =>
-            {
-                (original, copy)
-            }
-            // The nodes have moved on since the witness checked.
-            _ => return Err(Rejection::UnknownStore(instance.to_owned())),
-        };
-        let place = (copy.place != original.place).then(|| copy.place.clone());
-        self.remember_copy(StoreCopy { instance: copy.instance, place, witness: Some(witness.clone()) });
-        let text = format!("rejected the database at {} because it is a copy of the store that is in use", copy.place);
-        Ok(EventDraft::new("store-copy-rejected", text).on(&witness.node))
+        self.store.recovery = None;
+        if missing.is_empty() {
+            return Ok(EventDraft::new("store-recovered", "all nodes have reconnected to the database".to_owned()));
+        }
+        let text = format!(
+            "the last commits of {} may have been lost, because the database restarted, failed over or was restored \
+             while they were down",
+            missing.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
+        );
+        self.record_store_loss(proposal, &text);
+        Ok(EventDraft::new("store-recovered", text))
     }
 
     /// Records that the store has lost changes that `reporter` had acknowledged.
     pub(super) fn report_store_loss(&mut self, proposal: &Proposal, reporter: &NodeId, text: &str) -> EventDraft {
-        self.store_losses += 1;
-        let modules = self.nodes.get(reporter).map(|record| record.modules.clone()).unwrap_or_default();
-        for (module, _) in modules.iter().filter(|(_, declared)| declared.uses_store) {
-            self.losses.insert(module.clone(), self.loss(proposal, text.to_owned()));
-        }
+        self.record_store_loss(proposal, text);
         EventDraft::new("store-lost-commits", format!("{reporter}: {text}")).on(reporter)
     }
 
-    /// Switches to the store with the given ID, or to the copy with the given instance.
-    pub(super) fn adopt_store(&mut self, name: &str, at: Timestamp) -> Result<EventDraft, Rejection> {
-        let store = self.find_store(|store| store.id == name || store.instance == name);
-        let store = store.ok_or_else(|| Rejection::UnknownStore(name.to_owned()))?;
-        let text = format!("switched the cluster to store {} at {}", store.id, store.place);
-        self.switch_store(store, at);
-        Ok(EventDraft::new("store-adopted", text))
-    }
-
-    /// Returns the first store that some node is connected to and that satisfies `predicate`.
-    fn find_store(&self, predicate: impl Fn(&KnownStore) -> bool) -> Option<KnownStore> {
-        for (node, record) in self.nodes.iter() {
-            if let Some(store) = record.connected_store().filter(|store| predicate(store)) {
-                // Include the node name, because the same path can refer to different files on different machines.
-                return Some(KnownStore { place: format!("{} (from {node})", store.place), ..store.clone() });
+    fn record_store_loss(&mut self, proposal: &Proposal, text: &str) {
+        self.store_losses += 1;
+        let loss = self.loss(proposal, text.to_owned());
+        for program in self.nodes.values().map(|node| &node.modules) {
+            for (module, _) in program.iter().filter(|(_, it)| it.state_location() == Some(StateLocation::Store)) {
+                self.losses.insert(module.clone(), loss.clone());
             }
         }
-        None
+    }
+
+    pub(super) fn abandon_store(&mut self, lineage: &StoreLineage, reason: &str) -> Result<EventDraft, Rejection> {
+        if *lineage != self.store.lineage || self.store.abandoned.is_some() {
+            return Err(Rejection::StoreChanged);
+        }
+        self.store.abandoned = Some(reason.to_owned());
+        Ok(EventDraft::new("store-abandoned", format!("stopped using the database, because {reason}")))
+    }
+
+    pub(super) fn follow_store(&mut self, from: &str) -> Result<EventDraft, Rejection> {
+        if !self.store.lineage.is_copy_of(from) {
+            return Err(Rejection::StoreChanged);
+        }
+        self.store.abandoned = None;
+        self.store.lineage.replaced.insert(from.to_owned());
+        Ok(EventDraft::new("store-followed", format!("a running node has switched from database instance {from}")))
+    }
+
+    pub(super) fn adopt_store(&mut self) -> EventDraft {
+        self.store.abandoned = None;
+        self.store.lineage.replaced = self.store.lineage.ancestors.iter().cloned().collect();
+        EventDraft::new("store-adopted", format!("adopted database instance {}", self.store.lineage.instance))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use outpost_proto::id::{ModuleName, Timestamp};
+
+    use super::*;
+    use crate::{HostingKind, ModuleDeclaration, ProposalResult, Registration, StateClass, scheduler::world};
+
+    const JUMP: u64 = 1_000_000;
+
+    fn process(name: &str) -> Incarnation {
+        Incarnation { node: NodeId::parse(name).unwrap(), generation: 1 }
+    }
+
+    fn cart() -> ModuleName {
+        ModuleName::parse("cart").unwrap()
+    }
+
+    fn apply(state: &mut State, command: Command) -> ProposalResult {
+        let index = state.index + if matches!(command, Command::ChangeStore { .. }) { JUMP } else { 1 };
+        state.apply(index, &Proposal::new(Timestamp(index), String::new(), command))
+    }
+
+    fn assign(state: &mut State, name: &str) -> Result<Epoch, Rejection> {
+        let expect = state.assignments.get(&cart()).map_or(0, |assignment| assignment.version);
+        let change = AssignmentChange::Assign(process(name));
+        apply(state, Command::Assignment { module: cart(), expect, change, reason: String::new() })?;
+        Ok(state.assignments[&cart()].epoch)
+    }
+
+    /// Returns a cluster of two nodes that has just found a new instance of its store.
+    fn recovering() -> State {
+        let durable = ModuleDeclaration {
+            uses_store: true,
+            ..ModuleDeclaration::new(HostingKind::Exclusive, StateClass::Durable)
+        };
+        let mut state = State::default();
+        for name in ["a", "b"] {
+            let registration = Registration {
+                node: process(name).node,
+                record: world::node_record(1, [(cart(), durable.clone())].into()),
+                new_interfaces: Default::default(),
+                compared: state.index,
+                is_only_process: false,
+            };
+            apply(&mut state, Command::Register(registration)).unwrap();
+        }
+        assign(&mut state, "a").unwrap();
+        apply(&mut state, Command::ChangeStore { instance: "standby".to_owned(), timeline: String::new() }).unwrap();
+        state
+    }
+
+    fn recover(state: &mut State, missing: &[&str]) -> ProposalResult {
+        let missing = missing.iter().map(|name| process(name).node).collect();
+        apply(state, Command::RecoverStore { changed_at: state.store.changed_at, missing })
+    }
+
+    #[test]
+    fn recovery_skips_epochs_and_reassigns_nothing() {
+        let mut state = recovering();
+        let raised = state.assignments[&cart()].epoch;
+        assert!(raised > Epoch(JUMP));
+        assert_eq!(assign(&mut state, "b"), Err(Rejection::StoreRecovering));
+        recover(&mut state, &[]).unwrap();
+        assert!(assign(&mut state, "b").unwrap() > raised);
+        assert!(state.losses.is_empty());
+    }
+
+    #[test]
+    fn node_that_misses_the_recovery_is_reported_as_a_possible_loss() {
+        let mut state = recovering();
+        recover(&mut state, &["b"]).unwrap();
+        assert!(state.losses[&cart()].text.starts_with("the last commits of b may have been lost"));
+    }
+
+    #[test]
+    fn stopped_cluster_only_recovers_if_its_database_may_have_lost_entries() {
+        for (timeline, next, is_settled) in [("1", "1", true), ("1", "2", false), ("", "", false)] {
+            let mut state = State::default();
+            state.store.timeline = timeline.to_owned();
+            apply(&mut state, Command::ChangeStore { instance: "next".to_owned(), timeline: next.to_owned() }).unwrap();
+            assert_eq!(state.store.is_settled(), is_settled, "{timeline:?} to {next:?}");
+        }
+    }
+
+    #[test]
+    fn wait_for_one_instance_does_not_count_for_the_next() {
+        let mut state = recovering();
+        let late = Command::RecoverStore { changed_at: state.store.changed_at, missing: Vec::new() };
+        apply(&mut state, Command::ChangeStore { instance: "third".to_owned(), timeline: String::new() }).unwrap();
+        assert_eq!(apply(&mut state, late), Err(Rejection::StoreChanged));
+    }
+
+    #[test]
+    fn clone_that_restarts_is_still_a_copy_of_the_original() {
+        let mut state = recovering();
+        apply(&mut state, Command::ChangeStore { instance: "restarted".to_owned(), timeline: String::new() }).unwrap();
+        apply(&mut state, Command::FollowStore { from: "standby".to_owned() }).unwrap();
+        assert!(!state.store.lineage.is_copy_of("standby") && state.store.lineage.is_copy_of(""));
+    }
+
+    #[test]
+    fn abandoned_store_assigns_nothing_until_it_is_adopted() {
+        let mut state = recovering();
+        recover(&mut state, &[]).unwrap();
+        let abandon =
+            Command::AbandonStore { lineage: state.store.lineage.clone(), reason: "it is a clone".to_owned() };
+        apply(&mut state, abandon.clone()).unwrap();
+        assert!(matches!(assign(&mut state, "b"), Err(Rejection::StoreAbandoned(_))));
+        apply(&mut state, Command::AdoptStore).unwrap();
+        assert_eq!(
+            apply(&mut state, abandon),
+            Err(Rejection::StoreChanged),
+            "a late verdict must not undo the adoption"
+        );
+        assign(&mut state, "b").unwrap();
     }
 }

@@ -14,31 +14,16 @@ impl TestState {
         self.0.apply(self.1, &Proposal::new(Timestamp(self.1), "test".to_owned(), command))
     }
 
-    /// Registers a node with the given modules. `before` lists the previous starts recorded in its data directory.
-    fn register(
-        &mut self,
-        name: &str,
-        start: &str,
-        before: &[&str],
-        modules: &[(&str, StateClass)],
-        above: u64,
-    ) -> ProposalResult {
+    fn register(&mut self, name: &str, modules: &[(&str, StateClass)]) -> ProposalResult {
         let declared =
             |(name, state): &(&str, StateClass)| (module(name), ModuleDeclaration::new(HostingKind::Exclusive, *state));
-        let record = Node {
-            marker: name.to_owned(),
-            raft_id: name.bytes().map(u64::from).sum(),
-            start: start.to_owned(),
-            epochs_above: Epoch(above),
-            ..node_record(self.1 + 1, modules.iter().map(declared).collect())
-        };
-        let before = before.iter().map(ToString::to_string).collect();
+        let record = node_record(self.1 + 1, modules.iter().map(declared).collect());
         self.apply(Command::Register(Registration {
             node: node(name),
             record,
             new_interfaces: BTreeMap::new(),
             compared: 0,
-            before,
+            is_only_process: true,
         }))
     }
 
@@ -51,7 +36,7 @@ impl TestState {
             record,
             new_interfaces: BTreeMap::new(),
             compared: 0,
-            before: Vec::new(),
+            is_only_process: true,
         }))
     }
 
@@ -74,7 +59,7 @@ impl TestState {
 fn packed_state_deduplicates_programs() {
     let mut world = TestState::default();
     for (name, module) in [("a", "old-cart"), ("b", "new-cart"), ("c", "old-cart"), ("d", "new-cart")] {
-        world.register(name, "1", &[], &[(module, StateClass::None)], 0).unwrap();
+        world.register(name, &[(module, StateClass::None)]).unwrap();
     }
     // A serialization round trip gives each node its own copy of the program.
     let plain: State = serde_json::from_slice(&serde_json::to_vec(&world.0).unwrap()).unwrap();
@@ -84,21 +69,10 @@ fn packed_state_deduplicates_programs() {
 }
 
 #[test]
-fn start_from_a_copied_data_directory_is_rejected() {
-    let mut world = TestState::default();
-    world.register("a", "1", &[], &[], 0).unwrap();
-    world.register("a", "2", &["1"], &[], 0).unwrap();
-    let copy = world.register("a", "3", &["1"], &[], 0).unwrap_err();
-    assert_eq!(copy, Rejection::DataDirCopied { node: node("a"), of: node("a") });
-    // Start 4 never registered with the cluster, which is fine as long as start 2 is listed.
-    world.register("a", "5", &["2", "4"], &[], 0).unwrap();
-}
-
-#[test]
 fn only_a_node_that_has_left_and_hosts_nothing_expires() {
     let mut world = TestState::default();
-    world.register("a", "1", &[], &[], 0).unwrap();
-    world.register("b", "1", &[], &[("cart", StateClass::None)], 0).unwrap();
+    world.register("a", &[]).unwrap();
+    world.register("b", &[("cart", StateClass::None)]).unwrap();
     world.assign("cart", "b");
     let [a, b] = ["a", "b"].map(|name| world.0.incarnation(&node(name)).unwrap());
     assert_eq!(world.apply(Command::Expire(a.clone())), Err(Rejection::NodeInUse(node("a"))));
@@ -107,7 +81,7 @@ fn only_a_node_that_has_left_and_hosts_nothing_expires() {
     assert_eq!(world.0.nodes[&a.node].left_at, Timestamp(left_at));
     world.apply(Command::Expire(a.clone())).unwrap();
     assert!(!world.0.nodes.contains_key(&a.node));
-    world.register("a", "2", &["1"], &[], 0).expect("an expired node should be able to rejoin with its data directory");
+    world.register("a", &[]).expect("an expired node should be able to rejoin");
     assert!(matches!(world.apply(Command::Expire(a)), Err(Rejection::Superseded { .. })));
     world.apply(Command::Leave(b.clone())).unwrap();
     assert_eq!(world.apply(Command::Expire(b)), Err(Rejection::NodeInUse(node("b"))));
@@ -126,8 +100,8 @@ fn state_is_an_orphan_while_no_program_uses_it() {
         modules.remove(&module("cart"));
         modules.get_mut(&module("links")).unwrap().uses_store = false;
     };
-    world.register("a", "", &[], &first, 0).unwrap();
-    world.register("b", "", &[], &first, 0).unwrap();
+    world.register("a", &first).unwrap();
+    world.register("b", &first).unwrap();
     world.restart("a", with_store).unwrap();
     world.restart("b", with_store).unwrap();
     let Err(Rejection::NotDurable { allowed_by, .. }) = world.restart("a", second) else {
@@ -141,7 +115,7 @@ fn state_is_an_orphan_while_no_program_uses_it() {
     assert_eq!(orphans(&world), [""; 0], "b is still running the first program");
     world.apply(Command::Leave(world.0.incarnation(&node("b")).unwrap())).unwrap();
     assert_eq!(orphans(&world), ["cart", "links"]);
-    world.register("b", "", &[], &first, 0).unwrap();
+    world.register("b", &first).unwrap();
     assert_eq!(orphans(&world), ["links"], "this version does not use the store");
     world.restart("b", with_store).unwrap();
     assert_eq!(orphans(&world), [""; 0]);
@@ -151,8 +125,8 @@ fn state_is_an_orphan_while_no_program_uses_it() {
 fn protocol_levels_in_a_cluster_differ_by_one_at_most() {
     let mut world = TestState::default();
     let level = |level| move |record: &mut Node| record.protocol = ProtocolLevel(level);
-    world.register("a", "", &[], &[], 0).unwrap();
-    world.register("b", "", &[], &[], 0).unwrap();
+    world.register("a", &[]).unwrap();
+    world.register("b", &[]).unwrap();
     world.restart("a", level(1)).unwrap();
     world.restart("b", level(2)).expect("upgrading by one level should succeed");
     assert_eq!(
@@ -186,7 +160,7 @@ fn module_is_split_only_if_all_programs_have_the_same_keys() {
     };
     let mut world = TestState::default();
     for name in ["a", "b"] {
-        world.register(name, "", &[], &[("cart", StateClass::None)], 0).unwrap();
+        world.register(name, &[("cart", StateClass::None)]).unwrap();
     }
     world.restart("a", keyed_by("1 string")).unwrap();
     assert!(rejection(&mut world).contains("the program on b does not register the module with"));
@@ -201,7 +175,7 @@ fn module_is_split_only_if_all_programs_have_the_same_keys() {
 fn change_with_stale_assignment_version_is_rejected() {
     let mut world = TestState::default();
     for name in ["a", "b"] {
-        world.register(name, "", &[], &[("cart", StateClass::None)], 0).unwrap();
+        world.register(name, &[("cart", StateClass::None)]).unwrap();
     }
     world.assign("cart", "a");
     let old = world.0.assignments[&module("cart")].version;
@@ -224,7 +198,7 @@ fn failover_reports_lost_state() {
     ];
     let mut world = TestState::default();
     for name in ["a", "b"] {
-        world.register(name, "", &[], &classes, 0).unwrap();
+        world.register(name, &classes).unwrap();
     }
     for (name, _) in classes {
         world.assign(name, "a");
@@ -249,7 +223,7 @@ fn crash_during_handover_reports_possible_state_loss() {
     ] {
         let mut world = TestState::default();
         for name in ["a", "b"] {
-            world.register(name, "", &[], &[("cart", class)], 0).unwrap();
+            world.register(name, &[("cart", class)]).unwrap();
         }
         world.assign("cart", "a");
         world.change("cart", AssignmentChange::Activated, "");
@@ -259,25 +233,6 @@ fn crash_during_handover_reports_possible_state_loss() {
         world.assign("cart", survivor);
         assert_eq!(world.lost("cart"), expected, "{class:?}, {survivor}");
     }
-}
-
-/// Epochs must keep increasing across clusters, because a module's database rejects writes from a lower epoch.
-#[test]
-fn epochs_continue_above_previous_cluster() {
-    let classes = [("links", StateClass::Fixed), ("stock", StateClass::Durable)];
-    let mut world = TestState::default();
-    world.register("a", "", &[], &classes, 0).unwrap();
-    for (name, _) in classes {
-        world.assign(name, "a");
-        world.change(name, AssignmentChange::Activated, "");
-    }
-    world.register("b", "", &[], &classes, 57).unwrap();
-    let epoch = |world: &TestState, name| world.0.assignments[&module(name)].epoch;
-    assert_eq!(epoch(&world, "stock"), Epoch(58), "a durable module should restart at a higher epoch");
-    assert!(!world.0.assignments[&module("stock")].is_settled());
-    assert_eq!(epoch(&world, "links"), Epoch(1), "restarting would lose in-memory state");
-    world.assign("links", "b");
-    assert_eq!(epoch(&world, "links"), Epoch(58));
 }
 
 #[test]

@@ -83,7 +83,7 @@ fn register(state: &mut State, name: &str, version: &str, descriptors: &[u8], co
     let (record, new_interfaces) = record(generation, version, descriptors);
     apply(
         state,
-        Command::Register(Registration { node: node(name), record, new_interfaces, compared, before: Vec::new() }),
+        Command::Register(Registration { node: node(name), record, new_interfaces, compared, is_only_process: true }),
     )
 }
 
@@ -361,7 +361,7 @@ fn new_collection_schema_makes_concurrent_checks_stale() {
         let modules = with_collection("1.0.0", "lines", collection("integer", version, &[])).modules;
         let record = Node { modules, ..node_record(generation, BTreeMap::new()) };
         let registration =
-            Registration { node: node(name), record, new_interfaces: BTreeMap::new(), compared, before: Vec::new() };
+            Registration { node: node(name), record, new_interfaces: BTreeMap::new(), compared, is_only_process: true };
         results.push(apply(&mut state, Command::Register(registration)));
     }
     assert!(matches!(results[..], [Ok(_), Ok(_), Err(Rejection::StaleCompatCheck { .. })]), "{results:?}");
@@ -379,9 +379,9 @@ fn rollout_cannot_make_module_non_durable() {
     let join = |others: [bool; 2], own| {
         let mut state = State::default();
         state.nodes.extend([node("a"), node("b")].into_iter().zip(others.map(program)));
-        let record = Node { raft_id: 99, ..program(own) };
+        let record = program(own);
         let new_interfaces = BTreeMap::new();
-        let registration = Registration { node: node("c"), record, new_interfaces, compared: 0, before: Vec::new() };
+        let registration = Registration { node: node("c"), record, new_interfaces, compared: 0, is_only_process: true };
         apply(&mut state, Command::Register(registration)).map(drop)
     };
     assert!(matches!(join([true, true], false), Err(Rejection::NotDurable { module, .. }) if module == named("m")));
@@ -393,7 +393,13 @@ fn rollout_cannot_make_module_non_durable() {
 fn release(name: &str, major: u64, declared: &ModuleDeclaration) -> Registration {
     let modules = BTreeMap::from([(named("m"), declared.clone())]);
     let record = Node { version: format!("{major}.0.0"), ..node_record(major, modules) };
-    Registration { node: node(name), record, new_interfaces: BTreeMap::new(), compared: u64::MAX, before: Vec::new() }
+    Registration {
+        node: node(name),
+        record,
+        new_interfaces: BTreeMap::new(),
+        compared: u64::MAX,
+        is_only_process: true,
+    }
 }
 
 /// Returns the override that `joining` needs in a cluster where only `first` has run, if any.
@@ -483,7 +489,7 @@ fn registration_without_full_comparison_is_rejected() {
     let new_interfaces = BTreeMap::new();
     let compared = state.index;
     let command =
-        Command::Register(Registration { node: node("c"), record, new_interfaces, compared, before: Vec::new() });
+        Command::Register(Registration { node: node("c"), record, new_interfaces, compared, is_only_process: true });
     assert_eq!(
         apply(&mut state, command),
         uncompared("c", 5),

@@ -90,7 +90,7 @@ async fn clients_only_reach_their_own_keys() {
     let files = AuthFiles::new(
         "[notes]\nclients = [\"owner\", \"tenant:org\", \"scope:admin\"]\n[uploads]\nclients = [\"owner\"]",
     );
-    let cluster = files.cluster(2).set("store.url", "sqlite:{dir}/store.db").start(notes_app).await;
+    let cluster = files.cluster(2).start(notes_app).await;
     cluster.move_module("notes", "n2").await;
     let alice =
         files.issuer.sign(&json!({"iss": ISSUER, "aud": AUDIENCE, "sub": "alice", "exp": 1_u64 << 40, "org": "acme"}));

@@ -54,7 +54,7 @@ async fn very_long_error_message_arrives_and_ends_no_other_call() {
 
 #[tokio::test]
 async fn cancelled_streams_with_data_in_flight_end_no_other() {
-    let (setup, proxy) = outpost_tests::cluster::behind_proxy(nodes(2), "n1").await;
+    let (setup, proxy) = behind_proxy(nodes(2), "n1").await;
     let cluster = setup.start(|| app(ScriptedService::default())).await;
     assert_eq!(cluster.host_of("kinds").await, "n1");
     let kinds = cluster.handle("n2");
@@ -80,7 +80,7 @@ async fn cancelled_streams_with_data_in_flight_end_no_other() {
 /// The call no longer counts as in flight once the method returns, even though most of the response is still unsent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stopping_node_finishes_sending_responses() {
-    let (setup, proxy) = outpost_tests::cluster::behind_proxy(nodes(2), "n2").await;
+    let (setup, proxy) = behind_proxy(nodes(2), "n2").await;
     let mut cluster = setup.start(|| app(ScriptedService::default())).await;
     cluster.move_module("kinds", "n2").await;
     let kinds: KindsHandle = cluster.handle("n1");

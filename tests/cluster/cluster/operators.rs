@@ -43,7 +43,7 @@ async fn placement_change_with_a_stale_index_is_refused() {
         exclusive_host(view, "kinds")?;
         Ok(module(view, "kinds")?.index)
     });
-    let check_index = Some(index.await + 1);
+    let check_index = Some(index.await - 1);
     let request = MoveRequest { module: "kinds".into(), node: "n2".into(), check_index, ..MoveRequest::default() };
     assert_eq!(cluster.any_admin().r#move(request).await.unwrap_err().code(), Code::Aborted);
 }

@@ -80,7 +80,7 @@ async fn any_node_may_crash_at_any_step_of_a_move() {
     }
 }
 
-/// Owners must keep their leases as long as the election is fast enough.
+/// The other nodes must keep their leases while the leadership changes.
 #[tokio::test]
 #[ignore = "takes many minutes"]
 async fn leader_may_crash_during_a_move_with_default_lease() {

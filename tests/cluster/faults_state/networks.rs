@@ -9,6 +9,9 @@ use outpost_tests::{
 
 use super::*;
 
+/// Makes nodes that cannot reach the owner time out calls before the client does.
+const SHORT_CALL_WAIT: &str = "cluster.max_call_wait=5s";
+
 /// Starts a cluster on such a network, with the database running on the test's side.
 async fn scenario(nodes: usize, class: Class, settings: &[&str]) -> (Network, Scenario) {
     let network = Network::of(nodes);
@@ -45,61 +48,70 @@ async fn move_between_disconnected_nodes_is_aborted_harmlessly() {
 /// A function that partitions the owner from another node.
 type Cut = fn(&Network, usize, usize);
 
-/// If only one direction is dropped, requests are still executed but their responses are lost.
 #[tokio::test]
 #[ignore = "slow"]
 async fn partitioned_owner_is_replaced() {
+    replace_owner(|network, owner, other| network.cut_between(owner, other)).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn owner_that_receives_no_packets_is_replaced() {
+    replace_owner(|network, owner, other| network.lose(other, owner)).await;
+}
+
+/// Requests are still executed, but their responses are lost.
+#[tokio::test]
+#[ignore = "slow"]
+async fn owner_whose_packets_are_dropped_is_replaced() {
+    replace_owner(|network, owner, other| network.lose(owner, other)).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn owner_that_can_only_gossip_is_replaced() {
+    replace_owner(|network, owner, other| network.cut_streams(owner, other)).await;
+}
+
+async fn replace_owner(cut: Cut) {
     let (network, scenario) = scenario(3, Class::Durable, &[SHORT_LEASE]).await;
-    let ways: [(&str, Cut); 4] = [
-        ("full partition", |network, owner, other| network.cut_between(owner, other)),
-        ("inbound dropped", |network, owner, other| network.lose(other, owner)),
-        ("outbound dropped", |network, owner, other| network.lose(owner, other)),
-        ("only gossip gets through", |network, owner, other| network.cut_streams(owner, other)),
-    ];
-    for (how, cut) in ways {
-        let Roles { leader, source, target } = scenario.roles().await;
-        let epoch = scenario.epoch(leader).await;
-        let callers = scenario.callers_of(&format!("{how}: "));
-        callers.more(100, LIMIT).await;
-        let lost = Instant::now();
-        for other in [leader, target] {
-            cut(&network, source, other);
-        }
-        let name = scenario.fleet.node(source).name.clone();
-        let (_, view) = scenario.home(leader, MAX_FAILOVER, |owner| owner != name).await;
-        let alive = node(&view, &name).map(|node| node.state.clone());
-        callers.more(200, LIMIT).await;
-        network.heal();
-        for at in 0..3 {
-            scenario.fleet.settled(at, 3, START).await;
-        }
-        callers.more(100, LIMIT).await;
-        let history = callers.finish().await;
-        let own = history.calls().iter().filter(|call| call.served().is_some_and(|served| served.epoch == epoch));
-        let last = own
-            .map(|call| call.ended)
-            .max()
-            .expect("the old owner should have served calls")
-            .saturating_duration_since(lost);
-        let again = history.served_again(lost).expect("another node should take over");
-        println!("{how}: old owner served for {last:.1?}, new owner after {again:.1?}; seen as {alive:?}");
-        assert!(last < LEASE, "the old owner served without a lease");
-        assert!(again < MAX_FAILOVER);
-        assert_eq!(history.unmarked(), [""; 0]);
-        scenario.check(&history, Losses::None).await;
+    let Roles { leader, source, target } = scenario.roles().await;
+    let epoch = scenario.epoch(leader).await;
+    let callers = scenario.callers();
+    callers.more(100, LIMIT).await;
+    let lost = Instant::now();
+    for other in [leader, target] {
+        cut(&network, source, other);
     }
+    let name = scenario.fleet.node(source).name.clone();
+    scenario.home(leader, MAX_FAILOVER, |owner| owner != name).await;
+    callers.more(200, LIMIT).await;
+    network.heal();
+    for at in 0..3 {
+        scenario.fleet.settled(at, 3, START).await;
+    }
+    callers.more(100, LIMIT).await;
+    let history = callers.finish().await;
+    let own = history.calls().iter().filter(|call| call.served().is_some_and(|served| served.epoch == epoch));
+    let last = own.map(|call| call.ended).max().expect("the old owner should have served calls");
+    let last = last.saturating_duration_since(lost);
+    let again = history.served_again(lost).expect("another node should take over");
+    println!("old owner served for {last:.1?}, new owner after {again:.1?}");
+    assert!(last < again && again < MAX_FAILOVER);
+    assert_eq!(history.unmarked(), [""; 0]);
+    scenario.check(&history, Losses::None).await;
     println!("writes rejected by the database: {:?}", scenario.database.as_ref().map(Database::refused));
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn two_nodes_that_reach_only_the_third_have_one_leader() {
-    let (network, scenario) = scenario(3, Class::Durable, &[SHORT_LEASE]).await;
+    let (network, scenario) = scenario(3, Class::Durable, &[SHORT_LEASE, SHORT_CALL_WAIT]).await;
     bridge(&network, &scenario, Duration::from_secs(12)).await;
 }
 
-/// Partitions the cluster into two halves that can both reach one shared node. The leaderless half keeps requesting
-/// that node's vote.
+/// Partitions the cluster into two halves that can both reach one shared node. The leadership must not flap
+/// between them.
 async fn bridge(network: &Network, scenario: &Scenario, span: Duration) {
     let count = scenario.fleet.nodes().len();
     let Roles { leader, source, target: shared } = scenario.roles().await;
@@ -110,30 +122,28 @@ async fn bridge(network: &Network, scenario: &Scenario, span: Duration) {
     assert!(with_leader.contains(&leader) && with_source.contains(&source));
     let callers = scenario.callers();
     callers.more(200, LIMIT).await;
-    let term = scenario.fleet.until(shared, "a leader", ELECTION, |view| !view.leader.is_empty()).await.term;
     let cut = Instant::now();
     for (one, other) in with_leader.iter().flat_map(|one| with_source.iter().map(move |other| (*one, *other))) {
         network.cut_between(one, other);
     }
-    let name = scenario.fleet.node(source).name.clone();
-    scenario.home(shared, MAX_FAILOVER, |owner| owner != name).await;
-    let taken_over = cut.elapsed();
     // These calls count toward `span`. If they ran afterward, a short partition could outlast the deadline of the
     // waiting calls.
     callers.more(200, LIMIT).await;
-    sleep(span.saturating_sub(cut.elapsed())).await;
-    let view = scenario.fleet.until(shared, "a leader", ELECTION, |view| !view.leader.is_empty()).await;
-    let elections = view.term - term;
+    let mut leaders = vec![scenario.fleet.node(leader).name.clone()];
+    let record = |view: &Cluster| {
+        leaders.push(view.leader.clone());
+        false
+    };
+    seen(scenario.fleet.node(shared).admin, span.saturating_sub(cut.elapsed()), record).await.unwrap_err();
+    leaders.dedup();
+    let changes = leaders.len() as u64 - 1;
     network.heal();
     let healed = Instant::now();
     for at in 0..count {
         scenario.fleet.settled(at, count, START).await;
     }
-    println!(
-        "{elections} elections in {span:?}, failed over after {taken_over:.1?}, recovered after {:.1?}",
-        healed.elapsed()
-    );
-    assert!(elections <= 1 + span.as_secs() / 60, "{elections} elections");
+    println!("{changes} leader changes in {span:?}, recovered after {:.1?}", healed.elapsed());
+    assert!(changes <= 1 + span.as_secs() / 60, "{leaders:?}");
     callers.more(200, LIMIT).await;
     let history = callers.finish().await;
     assert_eq!(history.unmarked(), [""; 0]);
@@ -181,9 +191,7 @@ mod long {
     #[tokio::test]
     #[ignore = "takes minutes"]
     async fn two_halves_that_share_one_node_have_one_leader() {
-        let voters = r#"cluster.initial_voters=["node-1", "node-2", "node-3", "node-4", "node-5"]"#;
-        // One half cannot reach the new owner, so its nodes must time out calls before the client does.
-        let (network, scenario) = scenario(5, Class::Durable, &[voters, "cluster.max_call_wait=10s"]).await;
+        let (network, scenario) = scenario(5, Class::Durable, &[SHORT_CALL_WAIT]).await;
         bridge(&network, &scenario, minutes(2)).await;
     }
 
@@ -213,8 +221,7 @@ mod long {
         scenario.check(&history, Losses::None).await;
     }
 
-    /// The round-trip time is 100 to 300 ms. If it always exceeded the Raft leader's 250 ms response timeout, no node
-    /// could remain leader.
+    /// The round-trip time is 100 to 300 ms.
     #[tokio::test]
     #[ignore = "takes a minute"]
     async fn high_latency_nodes_are_not_declared_dead() {

@@ -127,10 +127,11 @@ async fn reminder_of_a_removed_method_is_reported_and_fires_after_a_rollback() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unreachable_store_stops_the_removal_of_a_method_and_offers_no_override() {
-    let setup = nodes(1).set_on("n2", "store.url", "postgres://outpost@127.0.0.1:1/outpost");
-    let (mut cluster, shared) = start(setup, release(2, Method::Retired)).await;
+async fn failed_check_stops_the_removal_of_a_method_and_offers_no_override() {
+    let (mut cluster, shared) = start(nodes(1), release(2, Method::Retired)).await;
     *shared.release.lock().unwrap() = release(3, Method::Absent);
+    let store = rusqlite::Connection::open(cluster.dir().join("store.db")).unwrap();
+    store.execute_batch("ALTER TABLE outpost_outbox RENAME TO unreadable").unwrap();
     let refusal = refusal_of(&mut cluster, "n2").await;
     assert!(
         refusal.contains("failed to check for pending deliveries") && !refusal.contains("allow_incompatible"),

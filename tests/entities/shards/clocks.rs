@@ -82,7 +82,7 @@ async fn node_that_joins_with_a_wrong_clock_fires_nothing_until_the_clock_is_set
 
 #[tokio::test]
 async fn leader_clock_jump_keeps_pins_and_moves_reminders() {
-    let (cluster, errors) = start_with_clocks(nodes(3).voters(1)).await;
+    let (cluster, errors) = start_with_clocks(nodes(3)).await;
     let counters: CounterHandle = cluster.handle("n2");
     pin(&cluster, "n1").await;
     add_later(&counters, "hold", 1, 600_000).await;

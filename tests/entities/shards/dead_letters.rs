@@ -22,7 +22,7 @@ async fn dead(cluster: &TestCluster, count: u64) -> Vec<Delivery> {
 
 #[tokio::test]
 async fn failing_reminder_is_retried_then_dead_lettered() {
-    let setup = with_store(2).set("delivery.max_attempts", "2").set("metrics.listen", "127.0.0.1:0");
+    let setup = nodes(2).set("delivery.max_attempts", "2").set("metrics.listen", "127.0.0.1:0");
     let (mut cluster, counters, rig) = start(setup, PLAIN, STORED).await;
     rig.refusals.store(1, SeqCst);
     counters.add(reminded(add("eve", 1))).await.unwrap();
@@ -53,7 +53,7 @@ async fn failing_reminder_is_retried_then_dead_lettered() {
 
 #[tokio::test]
 async fn dead_letters_can_be_managed_while_a_crashed_node_is_down() {
-    let setup = with_store(3).set("delivery.max_attempts", "1");
+    let setup = nodes(3).set("delivery.max_attempts", "1");
     let (mut cluster, counters, rig) = start(setup, PLAIN, STORED).await;
     cluster.move_module("counter", "n1").await;
     rig.refusals.store(1, SeqCst);

@@ -79,7 +79,7 @@ async fn method_that_hangs_is_cancelled_at_the_timeout() {
 #[tokio::test]
 async fn moves_during_a_slow_reminder_count_as_neither_attempts_nor_crashes() {
     let (cluster, actors, stage) =
-        start(with_store(2).set("delivery.max_attempts", "1").set("cluster.seal_timeout", "2s")).await;
+        start(nodes(2).set("delivery.max_attempts", "1").set("cluster.seal_timeout", "2s")).await;
     cluster.move_module("actor", "n1").await;
     stage.latch.shut(true);
     let slow = ending(Ending::Wait, append("ada", "slow", Via::Reminder));

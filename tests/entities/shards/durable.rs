@@ -6,6 +6,7 @@ mod growth;
 mod histories;
 mod hot_keys;
 mod idempotency;
+mod idle;
 mod migrations;
 mod plans;
 mod queries;
@@ -14,8 +15,8 @@ mod servers;
 mod urls;
 mod values;
 
-use outpost::Versions;
-use outpost_proto::admin::v1::{AdoptStoreRequest, EntitiesRequest, ExplainRequest, PutEntitiesRequest, StoredEntity};
+use outpost::{ConfigSources, Versions};
+use outpost_proto::admin::v1::{Cluster, EntitiesRequest, PutEntitiesRequest, StoredEntity};
 use outpost_tests::{keyed::IdleCounter, postgres::Postgres, scrape::scrape};
 use tempfile::TempDir;
 
@@ -84,15 +85,30 @@ impl Engine {
         self.sql(statement).await;
     }
 
-    /// Copies the tables.
+    /// Copies the tables that contain the entities.
     async fn back_up(&self) {
-        self.sql(&Self::TABLES.map(|table| format!("CREATE TABLE old_{table} AS SELECT * FROM {table}")).join("; "))
-            .await;
+        self.back_up_tables(&Self::TABLES).await;
     }
 
     async fn restore(&self) {
-        let restore = |table| format!("DELETE FROM {table}; INSERT INTO {table} SELECT * FROM old_{table}");
-        self.sql(&Self::TABLES.map(restore).join("; ")).await;
+        self.restore_tables(&Self::TABLES).await;
+    }
+
+    async fn back_up_tables(&self, tables: &[&str]) {
+        let copy = |table| format!("CREATE TABLE old_{table} AS SELECT * FROM {table};");
+        self.sql(&tables.iter().map(copy).collect::<String>()).await;
+    }
+
+    async fn restore_tables(&self, tables: &[&str]) {
+        let mut statements = String::new();
+        if let Self::Postgres(_) = self {
+            // Keep the nodes from writing to a table between its two statements.
+            statements += &format!("LOCK TABLE {};", tables.join(", "));
+        }
+        for table in tables {
+            statements += &format!("DELETE FROM {table}; INSERT INTO {table} SELECT * FROM old_{table};");
+        }
+        self.sql(&statements).await;
     }
 
     const TABLES: [&str; 3] = ["outpost_positions", "outpost_fence", "outpost_entities"];
@@ -124,14 +140,70 @@ use on_both_engines;
 on_both_engines!(
     crash_loses_no_change_and_no_response,
     rejected_write_does_not_fail_its_batch,
-    restore_is_detected_at_runtime_and_startup,
+    restore_of_the_entity_tables_is_detected,
     sleeping_reminders_wait_in_the_store_and_fire_once,
     older_program_refuses_a_newer_state_and_a_newer_one_upgrades_an_older,
-    export_of_the_default_store_is_imported_after_an_adoption,
+    export_of_another_cluster_is_imported,
 );
 
 async fn eventually(counters: &CounterHandle, step: Step) -> i64 {
     until("a response", async || counters.add(step.clone()).await.map_err(|it| it.to_string())).await.get_ref().value
+}
+
+/// Waits until `outpost status` shows a line that contains `part`.
+async fn status_line(cluster: &TestCluster, part: &str) {
+    status_line_at(cluster, &cluster.node_names()[0], part).await;
+}
+
+/// Like [`status_line`], but asks the given node.
+async fn status_line_at(cluster: &TestCluster, node: &str, part: &str) {
+    let is_shown = |view: &Cluster| {
+        if view.problems.iter().any(|line| line.contains(part)) { Ok(()) } else { Err(view.problems.join("\n")) }
+    };
+    cluster.wait_until_at(node, part, is_shown).await;
+}
+
+/// Returns the error of a node that gives up on connecting to its store.
+async fn connection_error(sources: ConfigSources) -> String {
+    let sources = sources.set("node.start_timeout", "1s");
+    let started = app(DURABLE(counter(&Arc::default(), PLAIN))).start(&sources).await;
+    started.expect_err("the node should not start").to_string()
+}
+
+/// Returns everything that a server has logged.
+async fn server_log(server: &Postgres) -> String {
+    server.sql("SELECT pg_read_file('../log')").await.remove(0)
+}
+
+/// Starts a cluster, and calls `fix` once the server has logged `rejection` again.
+async fn start_after_rejection(setup: Setup, server: &Postgres, rejection: &str, fix: impl FnOnce()) -> TestCluster {
+    let before = server_log(server).await.len();
+    let fixed = async {
+        let is_logged =
+            async || server_log(server).await[before..].contains(rejection).then_some(()).ok_or_else(String::new);
+        until(rejection, is_logged).await;
+        fix();
+    };
+    let ((cluster, ..), ()) = tokio::join!(start(setup, PLAIN, DURABLE), fixed);
+    cluster
+}
+
+/// Waits until reads of a counter succeed and return `expected`.
+async fn wait_for_value(counters: &CounterHandle, key: &str, expected: i64) {
+    until(&format!("`{key}` to be {expected}"), async || match counters.get(add(key, 0)).await {
+        Ok(count) if count.get_ref().value == expected => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+    .await;
+}
+
+/// Waits until the cluster status reports a state loss of `counter` that contains `part`.
+async fn wait_for_loss(cluster: &TestCluster, part: &str) {
+    let is_reported = |view: &_| match &module(view, "counter")?.state_loss {
+        Some(loss) if loss.text.contains(part) => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    cluster.wait_until(part, is_reported).await;
 }
 
 async fn page(cluster: &TestCluster) -> Vec<StoredEntity> {
@@ -173,30 +245,15 @@ async fn rejected_write_does_not_fail_its_batch(engine: Engine) {
 }
 
 /// INV-11.
-async fn restore_is_detected_at_runtime_and_startup(engine: Engine) {
-    let (mut cluster, counters, _) = start(engine.mortal_nodes(1), PLAIN, DURABLE).await;
-    let loss_after = async |cluster: &TestCluster, at_ms: u64| {
-        let loss = |view: &_| {
-            module(view, "counter")?.state_loss.clone().filter(|it| it.at_ms > at_ms).ok_or_else(String::new)
-        };
-        let loss = cluster.wait_until("the loss", loss).await;
-        assert!(loss.text.contains("lost acknowledged commits"), "{loss:?}");
-        loss.at_ms
-    };
+async fn restore_of_the_entity_tables_is_detected(engine: Engine) {
+    let (cluster, counters, _) = start(engine.nodes(1), PLAIN, DURABLE).await;
     counters.add(add("ada", 1)).await.unwrap();
     engine.back_up().await;
     counters.add(add("ada", 10)).await.unwrap();
     engine.restore().await;
-    let first = loss_after(&cluster, 0).await;
-    let follows = async || if value(&counters, "ada").await == 1 { Ok(()) } else { Err("stale value".to_owned()) };
-    until("memory to follow the store", follows).await;
-    eventually(&counters, add("ada", 100)).await;
-
-    cluster.stop("n1").await;
-    engine.restore().await;
-    cluster.restart("n1").await;
-    loss_after(&cluster, first).await;
-    assert_eq!(eventually(&cluster.handle("n1"), add("ada", 0)).await, 1);
+    wait_for_loss(&cluster, "lost acknowledged commits").await;
+    wait_for_value(&counters, "ada", 1).await;
+    assert_eq!(eventually(&counters, add("ada", 100)).await, 1);
 }
 
 async fn sleeping_reminders_wait_in_the_store_and_fire_once(engine: Engine) {
@@ -221,7 +278,7 @@ async fn sleeping_reminders_wait_in_the_store_and_fire_once(engine: Engine) {
         outpost::testing::set_clock_error(&mut app, Arc::new(3_600_000.into()));
         app
     };
-    let _node = until("the data directory", async || {
+    let _node = until("the node's lock file", async || {
         an_hour_later().start(&cluster.sources("n1")).await.map_err(|it| it.to_string())
     })
     .await;
@@ -260,24 +317,13 @@ async fn older_program_refuses_a_newer_state_and_a_newer_one_upgrades_an_older(e
     assert_eq!(engine.sql("SELECT version, state FROM outpost_entities ORDER BY version").await, ["1|5", "2|501"]);
 }
 
-async fn export_of_the_default_store_is_imported_after_an_adoption(engine: Engine) {
-    let (mut cluster, counters, _) = start(nodes(1).set_on("n2", "store.url", &engine.url()), PLAIN, DURABLE).await;
+async fn export_of_another_cluster_is_imported(engine: Engine) {
+    let (source, counters, _) = start(nodes(1), PLAIN, DURABLE).await;
     let later = Later { step: Some(Box::new(add("ada", 1))), after_ms: 3_600_000, every_ms: 0 };
     counters.add(Step { later: Some(Box::new(later)), ..add("ada", 7) }).await.unwrap();
-    let exported = page(&cluster).await;
+    let exported = page(&source).await;
 
-    cluster.add("n2").await;
-    let explain = ExplainRequest { module: "counter".to_owned() };
-    let verdict = cluster.any_admin().explain(explain).await.unwrap().into_inner().nodes.pop().unwrap();
-    let refusal = cluster.start_move("counter/0", "n2").await.unwrap_err();
-    assert!(!verdict.eligible && refusal.message().contains(&verdict.reason), "{verdict:?} {refusal}");
-    let id =
-        verdict.reason.split("`outpost cluster adopt-store ").nth(1).unwrap().split('`').next().unwrap().to_owned();
-    cluster.any_admin().adopt_store(AdoptStoreRequest { id, author: String::new() }).await.unwrap();
-    wait_serving(&cluster, "counter", |it| it.shards_on("n2").count() == 4).await;
-    cluster.stop("n1").await;
-
-    let counters = cluster.handle("n2");
+    let (cluster, counters, _) = start(engine.nodes(1), PLAIN, DURABLE).await;
     assert_eq!(value(&counters, "ada").await, 0);
     let import = PutEntitiesRequest { module: "counter".to_owned(), entities: exported.clone(), ..Default::default() };
     let unreadable = vec![StoredEntity { version: 9, ..exported[0].clone() }];
@@ -329,11 +375,7 @@ async fn deleted_file_is_not_treated_as_empty_store() {
     std::fs::remove_dir_all(dir).unwrap();
     counters.add(add("ada", 1)).await.unwrap_err();
     counters.get(add("ada", 0)).await.unwrap_err();
-    let remedy = |view: &_| {
-        let problems = module(view, "counter")?.problems.join("\n");
-        if problems.contains("outpost cluster adopt-store") { Ok(()) } else { Err(problems) }
-    };
-    cluster.wait_until("the remedy", remedy).await;
+    status_line(&cluster, "restore the database from a backup").await;
 }
 
 /// INV-12.
@@ -352,29 +394,13 @@ async fn nothing_is_acknowledged_into_a_deleted_log_and_its_commits_are_rescued(
 }
 
 #[tokio::test]
-async fn lone_node_that_starts_on_another_store_does_not_look_healthy() {
-    let engine = Engine::sqlite();
-    let (mut cluster, _, _) = start(engine.mortal_nodes(1), PLAIN, STORED).await;
-    cluster.stop("n1").await;
-    engine.sql("UPDATE outpost_store SET id = 'other'").await;
-    cluster.restart("n1").await;
-    let remedy = |view: &_| {
-        let counter = module(view, "counter")?;
-        let is_told =
-            counter.state != "serving" && counter.problems.join("\n").contains("outpost cluster adopt-store other");
-        if is_told { Ok(()) } else { Err(format!("{counter:?}")) }
-    };
-    cluster.wait_until("the remedy", remedy).await;
-}
-
-#[tokio::test]
 async fn registration_that_does_not_fit_its_state_fails_the_start() {
     let entities = || Module::entities("counter", IdleCounter::<i64>::default);
     for (module, part) in [
-        (entities(), "neither `store.url` nor `node.data_dir` is set"),
+        (entities(), "is durable, but `store.url` is not set"),
         (entities().versions(Versions::<u8>::since(1)), "the latest version is `u8`"),
     ] {
-        let error = app(module).start(&outpost::ConfigSources::on_free_ports()).await.unwrap_err().to_string();
+        let error = app(module).start(&ConfigSources::on_free_ports()).await.unwrap_err().to_string();
         assert!(error.contains(part), "{error}");
     }
 }

@@ -64,7 +64,7 @@ async fn mutually_blocked_calls_time_out() {
 
 #[tokio::test]
 async fn least_recently_used_leave_memory_and_one_in_use_stays() {
-    let (cluster, counters, rig) = start(with_store(1), |it| it.memory_limit(4000), STORED).await;
+    let (cluster, counters, rig) = start(nodes(1), |it| it.memory_limit(4000), STORED).await;
     rig.calls.shut(true);
     let (busy, ()) = tokio::join!(counters.add(waiting(add("busy", 1))), async {
         rig.calls.reached(1).await;
@@ -113,7 +113,7 @@ async fn idle_entity_is_evicted() {
 
 #[tokio::test]
 async fn save_outlives_its_caller_and_the_next_call_waits_for_it() {
-    let (cluster, counters, rig) = start(with_store(1), PLAIN, STORED).await;
+    let (cluster, counters, rig) = start(nodes(1), PLAIN, STORED).await;
     counters.add(add("ada", 1)).await.unwrap();
     cluster.store().slow(Duration::from_millis(200));
     tokio::select! { _ = counters.add(waiting(add("ada", 1000))) => unreachable!(), () = rig.calls.reached(1) => {} }
@@ -242,7 +242,7 @@ async fn services_of_an_async_constructor_share_their_entities() {
         tokio::task::yield_now().await;
         Ok(WithServices::new(SetAndCheck))
     }
-    let cluster = with_store(1).start(|| app(Module::entities("shared", new))).await;
+    let cluster = nodes(1).start(|| app(Module::entities("shared", new))).await;
     wait_serving(&cluster, "shared", |it| it.shards.len() == 16).await;
     let request = Closure { key: b"ada".to_vec(), id: 7 };
     let second: SecondHandle = cluster.handle("n1");

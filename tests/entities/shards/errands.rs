@@ -17,7 +17,7 @@ use super::*;
 async fn start(worker_node: &str) -> (TestCluster, Arc<AtomicUsize>) {
     let runs = Arc::new(AtomicUsize::new(0));
     let shared = Arc::clone(&runs);
-    let cluster = with_store(2).set("delivery.max_attempts", "2").start(move || errand::app(&shared)).await;
+    let cluster = nodes(2).set("delivery.max_attempts", "2").start(move || errand::app(&shared)).await;
     cluster.move_module("owner", "n1").await;
     cluster.move_module("worker", worker_node).await;
     (cluster, runs)
@@ -91,7 +91,7 @@ async fn reply_includes_the_panic_message() {
 #[tokio::test]
 async fn dead_letters_include_the_panic_message() {
     let controls = Arc::new(ActorControls::default());
-    let setup = with_store(2).set("delivery.max_attempts", "1");
+    let setup = nodes(2).set("delivery.max_attempts", "1");
     let cluster = setup.start(move || app(script::durable(&controls).sharded(Shards::new(2)))).await;
     cluster.move_module("actor/0", "n1").await;
     cluster.move_module("actor/1", "n2").await;

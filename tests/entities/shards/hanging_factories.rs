@@ -57,7 +57,7 @@ async fn fail_over(delay: fn(usize) -> Duration) -> usize {
             Ok::<_, BoxError>(NoServices)
         }
     };
-    let setup = nodes(5).voters(1).set("cluster.lease_duration", "2s");
+    let setup = nodes(5).set("cluster.lease_duration", "2s");
     let mut cluster = setup.start(move || app(Module::new("model", factory.clone()).stateless())).await;
     cluster.move_module("model", "n2").await;
     crashed.send_replace(true);

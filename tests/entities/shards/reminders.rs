@@ -19,7 +19,7 @@ async fn reminders_follow_moves_and_splits_and_take_effect_once() {
 }
 
 async fn follow_moves_and_splits(tune: Tune, register: Register) {
-    let (cluster, counters, _) = start(with_store(2), tune, register).await;
+    let (cluster, counters, _) = start(nodes(2), tune, register).await;
     counters.add(later("ada", 3_600_000, 0)).await.unwrap();
     for key in 0..60 {
         counters.add(later(&key.to_string(), key * 10, 0)).await.unwrap();
@@ -58,8 +58,7 @@ async fn periodic_reminder_repeats_until_it_is_cancelled() {
 #[tokio::test]
 async fn durable_reminders_outlive_failures_and_a_crash_and_catch_up_at_their_rate() {
     let (mut cluster, counters, rig) =
-        start(with_store(1), |it| it.reminder_rate(50), |it| it.sharded(Shards::new(4)).state(StateClass::Durable))
-            .await;
+        start(nodes(1), |it| it.reminder_rate(50), |it| it.sharded(Shards::new(4)).state(StateClass::Durable)).await;
     let keys: Vec<String> = (0..25).map(|key| key.to_string()).collect();
     rig.calls.shut(true);
     for key in &keys {

@@ -6,8 +6,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn whole_module_and_its_shard_split_under_load() {
-    let setup = nodes(2).voters(1);
-    let (cluster, counters, _) = start(setup, PLAIN, |it| it.sharded(Shards::new(1))).await;
+    let (cluster, counters, _) = start(nodes(2), PLAIN, |it| it.sharded(Shards::new(1))).await;
     counters.add(add("ada", 5)).await.unwrap();
     let load = Load::on(&cluster, &["n1", "n2"], 50);
     for (parent, into, first) in

@@ -158,7 +158,7 @@ fn witness(key: &str) -> String {
 
 #[tokio::test]
 async fn durable_method_commits_everything_or_nothing() {
-    let table = Table::start(with_store(1), true).await;
+    let table = Table::start(nodes(1), true).await;
     for end in [End::Ok, End::Err, End::CommitAnyway, End::Panic, End::FailedCommit] {
         table.check(end).await;
     }
@@ -175,14 +175,14 @@ async fn method_in_memory_commits_everything_or_nothing() {
 #[tokio::test]
 async fn forced_cancellation_commits_nothing() {
     for is_durable in [true, false] {
-        let table = Table::start(with_store(2).set("cluster.seal_timeout", "200ms"), is_durable).await;
+        let table = Table::start(nodes(2).set("cluster.seal_timeout", "200ms"), is_durable).await;
         table.check(End::ForcedCancel).await;
     }
 }
 
 #[tokio::test]
 async fn rejected_request_causes_no_database_read() {
-    let table = Table::start(with_store(1).set("store.timeout", "500ms"), true).await;
+    let table = Table::start(nodes(1).set("store.timeout", "500ms"), true).await;
     let actors: ActorHandle = table.cluster.handle("n1");
     actors.run(append("ada", "first", Via::Call)).await.unwrap();
     for ending in [Ending::Error, Ending::Panic] {

@@ -37,7 +37,7 @@ async fn caller_disconnect_leaves_no_partial_update() {
 
 #[tokio::test]
 async fn deadline_does_not_cancel_nested_calls() {
-    let (cluster, counters, rig) = start(with_store(1), PLAIN, STORED).await;
+    let (cluster, counters, rig) = start(nodes(1), PLAIN, STORED).await;
     // Load the entity first, so that the method starts before the deadline.
     counters.add(add("ada", 0)).await.unwrap();
     rig.calls.shut(true);
@@ -84,7 +84,7 @@ async fn slow_call_aborts_rebalancing_move() {
 #[tokio::test]
 async fn entity_errors_report_outcome_on_every_path() {
     let tune: Tune = |it| it.max_wait(Duration::from_millis(20)).idle_timeout(Duration::from_millis(20));
-    let (cluster, counters, rig) = start(with_store(2), tune, STORED).await;
+    let (cluster, counters, rig) = start(nodes(2), tune, STORED).await;
     counters.add(add("damaged", 1)).await.unwrap();
     evicted_to(&cluster, 0).await;
     database(&cluster).execute_batch("UPDATE outpost_entities SET state = '[]'").unwrap();

@@ -1,4 +1,4 @@
-//! A test node built with support for `kubernetes://` seeds.
+//! A test node built with the Kubernetes client.
 
 use std::process::ExitCode;
 

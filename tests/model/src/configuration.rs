@@ -7,8 +7,6 @@ use crate::{
     protocol::{Class, Protocol},
     rule::{Rule, Rules},
     splits::Splits,
-    succession::{Succession, Workload},
-    voters::{self, Voting},
     world::Budget,
 };
 
@@ -20,14 +18,10 @@ pub const MAX_STATES: usize = 60_000_000;
 pub enum Subject {
     /// The model of moves and failovers.
     Part(Protocol),
-    /// The model of the voters.
-    Voters(Voting),
     /// The model of a split.
     Splits(Splits),
     /// The model of an entity.
     Entities(Entities),
-    /// The model of succession.
-    Succession(Succession),
     /// The model of coordination through the store.
     Coordination(Coordination),
 }
@@ -52,10 +46,8 @@ impl Subject {
     pub fn explore(&self) -> Outcome {
         match self {
             Self::Part(protocol) => outcome(protocol),
-            Self::Voters(voting) => outcome(voting),
             Self::Splits(splits) => outcome(splits),
             Self::Entities(entities) => outcome(entities),
-            Self::Succession(succession) => outcome(succession),
             Self::Coordination(coordination) => outcome(coordination),
         }
     }
@@ -65,10 +57,8 @@ impl Subject {
     pub fn with(self, rules: Rules) -> Self {
         match self {
             Self::Part(protocol) => Self::Part(Protocol { rules, ..protocol }),
-            Self::Voters(voting) => Self::Voters(Voting { rules, ..voting }),
             Self::Splits(_) => Self::Splits(Splits(rules)),
             Self::Entities(entities) => Self::Entities(Entities { rules, ..entities }),
-            Self::Succession(succession) => Self::Succession(Succession { rules, ..succession }),
             Self::Coordination(coordination) => Self::Coordination(Coordination { rules, ..coordination }),
         }
     }
@@ -93,19 +83,20 @@ pub struct Configuration {
     pub subject: Subject,
 }
 
-const NO_FAULTS: Budget = Budget { lease_ends: 0, crashes: 0, elections: 0, suspensions: 0, failures: 0, moves: 0 };
+const NO_FAULTS: Budget =
+    Budget { lease_ends: 0, crashes: 0, leader_changes: 0, suspensions: 0, failures: 0, moves: 0 };
 const ANY_MOVES: Budget = Budget { moves: Budget::UNLIMITED, ..NO_FAULTS };
 const LEASE: Budget = Budget { lease_ends: 1, moves: 2, ..NO_FAULTS };
 const ANY_MOVES_LEASE: Budget = Budget { lease_ends: 1, ..ANY_MOVES };
 const CRASH: Budget = Budget { crashes: 1, moves: 2, ..NO_FAULTS };
-const LEADER: Budget = Budget { lease_ends: 1, elections: 1, moves: 1, ..NO_FAULTS };
-const LEADERS: Budget = Budget { lease_ends: 2, elections: 1, ..NO_FAULTS };
+const LEADER: Budget = Budget { lease_ends: 1, leader_changes: 1, moves: 1, ..NO_FAULTS };
+const LEADERS: Budget = Budget { lease_ends: 2, leader_changes: 1, ..NO_FAULTS };
 const CLOCK: Budget = Budget { suspensions: 1, moves: 1, ..NO_FAULTS };
 const ONE_MOVE: Budget = Budget { moves: 1, ..LEASE };
 const FAILURE: Budget = Budget { failures: 1, moves: 1, ..NO_FAULTS };
 const FAILURE_LEASE: Budget = Budget { lease_ends: 1, ..FAILURE };
 const BOTH: Budget = Budget { lease_ends: 1, crashes: 1, moves: 1, ..NO_FAULTS };
-const MUCH: Budget = Budget { lease_ends: 2, elections: 1, moves: 1, ..NO_FAULTS };
+const MUCH: Budget = Budget { lease_ends: 2, leader_changes: 1, moves: 1, ..NO_FAULTS };
 
 const fn protocol(class: Class, budget: Budget, calls: usize) -> Protocol {
     Protocol { class, rules: Rules::ALL, budget, calls, reduce: true, late_drivers: false }
@@ -129,10 +120,6 @@ const fn slow(name: &'static str, about: &'static str, protocol: Protocol) -> Co
     Configuration { name, about, slow: true, subject: Subject::Part(protocol) }
 }
 
-const fn voters(name: &'static str, about: &'static str, slow: bool, budget: voters::Budget) -> Configuration {
-    Configuration { name, about, slow, subject: Subject::Voters(Voting { rules: Rules::ALL, budget }) }
-}
-
 const fn small(name: &'static str, about: &'static str, subject: Subject) -> Configuration {
     Configuration { name, about, slow: false, subject }
 }
@@ -141,32 +128,28 @@ const fn entity(is_durable: bool) -> Subject {
     Subject::Entities(Entities { rules: Rules::ALL, is_durable })
 }
 
-const IN_MEMORY: Succession =
-    Succession { rules: Rules::ALL, workload: Workload::InMemory, has_partitions: false, has_stopped_clocks: false };
-const DURABLE: Succession = Succession { workload: Workload::Durable, has_partitions: true, ..IN_MEMORY };
-const DURABLE_CLOCK: Succession = Succession { has_stopped_clocks: true, ..DURABLE };
-const JOB: Succession = Succession { workload: Workload::Job, ..DURABLE };
-const JOB_CLOCK: Succession = Succession { has_stopped_clocks: true, ..JOB };
-
-const fn store(budget: coordination::Budget, has_outages: bool) -> Subject {
-    Subject::Coordination(Coordination { rules: Rules::ALL, budget, has_outages })
+const fn store(budget: coordination::Budget) -> Coordination {
+    Coordination { rules: Rules::ALL, budget, has_outages: false, has_newcomer: false }
 }
 
-const STORE_IDLE: coordination::Budget = coordination::Budget { moves: 0, suspicions: 0, crashes: 0, failovers: 0 };
-const STORE_NODES: Subject = store(coordination::Budget { moves: 1, suspicions: 2, crashes: 1, ..STORE_IDLE }, false);
-const STORE_OUTAGE: Subject = store(coordination::Budget { suspicions: 1, crashes: 1, ..STORE_IDLE }, true);
-const STORE_FAILOVER: Subject =
-    store(coordination::Budget { moves: 1, suspicions: 1, failovers: 1, ..STORE_IDLE }, false);
-const STORE_CRASH: Subject = store(coordination::Budget { moves: 1, crashes: 1, failovers: 1, ..STORE_IDLE }, false);
-const STORE_FAILOVERS: Subject = store(coordination::Budget { moves: 1, failovers: 2, ..STORE_IDLE }, false);
-
-const fn votes(elections: u8, changes: u8, losses: u8) -> voters::Budget {
-    voters::Budget { elections, changes, losses, stops: 0, timed_request: false }
+const fn coordinated(name: &'static str, about: &'static str, model: Coordination) -> Configuration {
+    small(name, about, Subject::Coordination(model))
 }
 
-const STOP: voters::Budget = voters::Budget { stops: 1, ..votes(3, 1, 1) };
-const TIMED: voters::Budget = voters::Budget { timed_request: true, ..votes(2, 2, 0) };
-const TIMED_STOP: voters::Budget = voters::Budget { timed_request: true, stops: 1, ..votes(2, 1, 0) };
+const IDLE: coordination::Budget =
+    coordination::Budget { moves: 0, suspicions: 0, releases: 0, crashes: 0, failovers: 0 };
+const EVICTION: coordination::Budget = coordination::Budget { suspicions: 1, releases: 1, crashes: 1, ..IDLE };
+const FAILOVER: coordination::Budget = coordination::Budget { failovers: 1, ..IDLE };
+const LOST_MOVE: coordination::Budget = coordination::Budget { moves: 1, ..FAILOVER };
+const LOST_EVICTION: coordination::Budget = coordination::Budget { suspicions: 1, ..FAILOVER };
+
+const STORE_NODES: Coordination = store(coordination::Budget { moves: 1, suspicions: 2, ..EVICTION });
+const STORE_OUTAGE: Coordination = Coordination { has_outages: true, ..store(EVICTION) };
+const STORE_FAILOVER: Coordination =
+    Coordination { has_newcomer: true, ..store(coordination::Budget { suspicions: 1, ..LOST_MOVE }) };
+const STORE_RELEASE: Coordination = store(coordination::Budget { releases: 1, ..LOST_EVICTION });
+const STORE_CRASH: Coordination = store(coordination::Budget { crashes: 1, ..LOST_MOVE });
+const STORE_FAILOVERS: Coordination = store(coordination::Budget { failovers: 2, ..LOST_MOVE });
 
 /// All configurations.
 pub const ALL: &[Configuration] = &[
@@ -192,26 +175,15 @@ pub const ALL: &[Configuration] = &[
     quick("core-failure", "a move, a job fails; no reduction", whole(Class::Ephemeral, FAILURE, 1)),
     quick("core-failure-lease", "a move, a job fails, a lease expires", protocol(Class::Ephemeral, FAILURE_LEASE, 1)),
     quick("core-late", "a move, a lease expires, drivers lag", late(ONE_MOVE)),
-    voters("voters-change", "two elections, a change", false, votes(2, 1, 0)),
-    voters("voters-changes", "two elections, two changes", false, votes(2, 2, 0)),
-    voters("voters-lost", "two elections, a change, a loss", false, votes(2, 1, 1)),
-    voters("voters-much", "three elections, two changes, a loss", false, votes(3, 2, 1)),
-    voters("voters-stop", "a node restarts, a change, a loss, three elections", false, STOP),
-    voters("voters-timed", "a lease is granted; two elections, two changes", true, TIMED),
-    voters("voters-timed-stop", "a lease is granted; two elections, a change, a stop", false, TIMED_STOP),
     small("shards-split", "three attempts to split, three calls, a crash", Subject::Splits(Splits(Rules::ALL))),
     small("shards-entity", "three calls of a key, cancellations, evictions", entity(false)),
     small("shards-durable", "like shards-entity, but every change is saved", entity(true)),
-    small("succession-memory", "a module without the store; crashes, pauses, outages", Subject::Succession(IN_MEMORY)),
-    small("succession-durable", "a durable module; partitions as well", Subject::Succession(DURABLE)),
-    small("succession-job", "a job; partitions as well", Subject::Succession(JOB)),
-    small("succession-durable-clock", "a durable module; clocks stop as well", Subject::Succession(DURABLE_CLOCK)),
-    small("succession-job-clock", "a job; clocks stop as well", Subject::Succession(JOB_CLOCK)),
-    small("store-nodes", "a move, two slow nodes, a crash", STORE_NODES),
-    small("store-outage", "a slow node, a crash, any number of outages", STORE_OUTAGE),
-    small("store-failover", "a move, a slow node, the database goes back in time", STORE_FAILOVER),
-    small("store-crash", "a move, a crash, the database goes back in time", STORE_CRASH),
-    small("store-failovers", "a move, the database goes back in time twice", STORE_FAILOVERS),
+    coordinated("store-nodes", "a move, two slow nodes, a release, a crash", STORE_NODES),
+    coordinated("store-outage", "a slow node, a release, a crash, any number of outages", STORE_OUTAGE),
+    coordinated("store-failover", "a new node, a move, a slow node, the database goes back in time", STORE_FAILOVER),
+    coordinated("store-release", "a slow node, a release, the database goes back in time", STORE_RELEASE),
+    coordinated("store-crash", "a move, a crash, the database goes back in time", STORE_CRASH),
+    coordinated("store-failovers", "a move, the database goes back in time twice", STORE_FAILOVERS),
     slow("ephemeral-both", "a move, a crash, a lease expires", protocol(Class::Ephemeral, BOTH, 1)),
     slow("ephemeral-much", "a move, two leases expire, the leader changes", protocol(Class::Ephemeral, MUCH, 1)),
     slow("ephemeral-any", "any number of moves, a lease expires", protocol(Class::Ephemeral, ANY_MOVES_LEASE, 1)),
@@ -238,49 +210,34 @@ impl Rule {
             }
             Self::EntityStaysWhileUsed | Self::SaveBeforeEviction => entity(false),
             Self::LoadWaitsForSave => entity(true),
-            Self::WaitForMajority
-            | Self::HeartbeatNeedsMajority
-            | Self::ResumeAfterHeartbeat
-            | Self::CloseBeforeRelease
-            | Self::ReplacedClusterStops => Subject::Succession(IN_MEMORY),
-            Self::WaitForHeartbeat
-            | Self::SwapIfUnchanged
-            | Self::HeartbeatInEra
-            | Self::StoreLeaseFromSending
-            | Self::StoreNeedsHeartbeat => Subject::Succession(DURABLE),
-            Self::CopyOnlyAdvances => Subject::Succession(JOB),
-            // Unlike the leases, these two rules must also work while clocks are stopped.
-            Self::EpochHasEra => Subject::Succession(DURABLE_CLOCK),
-            Self::CopyBeforeJob => Subject::Succession(JOB_CLOCK),
-            Self::RenewalFromSending | Self::WatchForALease | Self::EvictIfUnchanged | Self::EvictionMarksLease => {
-                STORE_NODES
-            }
-            Self::EvictedNodeRenews | Self::AnyNodeDecides => {
-                store(coordination::Budget { suspicions: 1, crashes: 1, ..STORE_IDLE }, false)
-            }
-            Self::WatchWithoutGaps => STORE_OUTAGE,
-            Self::ReloadOnNewInstance
-            | Self::PushInInstance
-            | Self::ContinueOnlyIfServing
-            | Self::AdoptAfterALease
-            | Self::EpochsPerInstance => STORE_FAILOVER,
-            Self::AppendInInstance => STORE_FAILOVERS,
-            _ if self.is_of_voters() => self.missed_by_voters(),
-            _ => self.missed_by_part(),
+            _ => self.missed_in_store().map_or_else(|| self.missed_by_part(), Subject::Coordination),
         };
         subject.with(rules)
     }
 
-    fn missed_by_voters(self) -> Subject {
-        let budget = match self {
-            Self::VoterIsItsData => votes(2, 0, 1),
-            Self::HealthyBeforeChange => votes(1, 1, 2),
-            Self::OneChangeAtATime => votes(2, 2, 0),
-            Self::StoppingVoterKeepsVote => STOP,
-            Self::VotesTellContact | Self::StartIsContact => TIMED_STOP,
-            _ => votes(2, 1, 0),
-        };
-        Subject::Voters(Voting { rules: Rules::ALL, budget })
+    fn missed_in_store(self) -> Option<Coordination> {
+        Some(match self {
+            Self::RenewalFromSending
+            | Self::ReadAfterUpdate
+            | Self::WatchForALease
+            | Self::EvictIfUnchanged
+            | Self::EvictionLocksLease
+            | Self::EvictedNodeRenews
+            | Self::AnyNodeDecides
+            | Self::StopBeforeRelease
+            | Self::LateWriteIgnored => store(EVICTION),
+            Self::WatchWithoutGaps => STORE_OUTAGE,
+            Self::ReloadOnNewInstance
+            | Self::PushInInstance
+            | Self::EpochsPerInstance
+            | Self::ContinueNeedsHistory
+            | Self::RecoverAfterALease
+            | Self::RecoveryTimesOut => store(LOST_MOVE),
+            Self::ContinueNeedsLease => store(LOST_EVICTION),
+            Self::AppendInInstance | Self::RecoveryReassignsNothing | Self::EveryNodeReports => STORE_RELEASE,
+            Self::ReportNeedsLease => Coordination { has_newcomer: true, ..store(LOST_MOVE) },
+            _ => return None,
+        })
     }
 
     fn missed_by_part(self) -> Subject {
@@ -289,11 +246,9 @@ impl Rule {
             Self::StoreFence => (Class::Durable, Budget { moves: 0, ..CLOCK }, 2),
             Self::ReadAfterFence => (Class::Durable, ONE_MOVE, 2),
             Self::FenceAtCaller | Self::FenceInReply => (Class::Ephemeral, Budget { moves: 0, ..LEASE }, 2),
-            Self::NewLeaderWaits | Self::GrantConfirmed | Self::FailoverInTerm => {
-                (Class::Ephemeral, Budget { moves: 0, ..LEADERS }, 1)
-            }
+            Self::NewLeaderWaits | Self::FailoverNeedsHold => (Class::Ephemeral, Budget { moves: 0, ..LEADERS }, 1),
             Self::OwnerIsIncarnation => (Class::Ephemeral, Budget { moves: 1, ..CRASH }, 1),
-            Self::SinceIsNew | Self::EpochDecides => (Class::Durable, Budget { elections: 0, ..LEADERS }, 0),
+            Self::SinceIsNew | Self::EpochDecides => (Class::Durable, Budget { leader_changes: 0, ..LEADERS }, 0),
             Self::RetryOnlyUnbegun => (Class::Ephemeral, NO_FAULTS, 1),
             _ => (Class::Ephemeral, ONE_MOVE, 1),
         };

@@ -1,10 +1,10 @@
-//! Models the design in which the placement log and the leases are tables in the store. Nodes don't use it yet.
+//! Models the placement log and the leases, which are tables in the store.
 //!
 //! ```text
-//!  node ── renews: heartbeat + 1, returns the log ──▶ lease rows, log ◀── reads a heartbeat; waits; evicts ── node
-//!    │                                                      │                                                 ▲
-//!    │                                                      └─▶ standby, which can replace the primary        │
-//!    └──────────────────────────────────── pushes new entries ────────────────────────────────────────────────┘
+//!  node ── updates its row, then reads the log ──▶ lease rows, log ◀── watches a row; waits; evicts ── node
+//!    │                                                   │                                              ▲
+//!    │                                                   └─▶ standby, which can replace the primary     │
+//!    └─────────────────────────────────── pushes new entries ───────────────────────────────────────────┘
 //! ```
 //!
 //! There are two nodes and one module without a fence. [`protocol`](crate::protocol) covers what happens during a move,
@@ -15,7 +15,8 @@
 //!
 //! - INV-1: Two nodes never serve the module at the same time.
 //! - INV-1: An epoch has one owner, and the epochs in which the module is served only increase.
-//! - A node is only evicted after the store has been reachable for a whole lease without a renewal.
+//! - A node that has not released its lease is only evicted after the store has been reachable for a whole lease
+//!   without a renewal.
 //! - From every state, the running nodes can get the module served without the help of a node that is down.
 
 mod world;
@@ -29,7 +30,7 @@ use crate::{
     world::Broken,
 };
 
-use world::{Append, Entry, Epoch, LEASE, Node, Placement, Renewal, Tables, Watch};
+use world::{Append, Entry, Epoch, Instance, LEASE, LeaseRow, Node, Placement, Release, Renewal, Tables, Watch};
 pub use world::{Budget, World};
 
 type Steps<'a> = described_step::Steps<'a, World>;
@@ -45,6 +46,8 @@ pub struct Coordination {
     ///
     /// Delays already cover outages as far as safety is concerned. This adds the check that an outage evicts nobody.
     pub has_outages: bool,
+    /// Whether the second node still has to register, so that a failover can lose its registration.
+    pub has_newcomer: bool,
 }
 
 impl Coordination {
@@ -53,8 +56,8 @@ impl Coordination {
     }
 
     fn epoch(&self, placement: Placement) -> Epoch {
-        let range = if self.has(Rule::EpochsPerInstance) { placement.adopted } else { 0 };
-        (range, placement.index)
+        let range = if self.has(Rule::EpochsPerInstance) { placement.instance } else { 0 };
+        (range, placement.owner_changes)
     }
 
     fn tick(&self, world: &mut World) {
@@ -91,14 +94,23 @@ impl Coordination {
                 for node in world.nodes.iter_mut().flatten() {
                     node.renewal.take_if(|renewal| !renewal.is_committed);
                 }
+                // The sequence numbers go back too. In the worst case, every pending write passes its check again.
+                for release in world.releases.iter_mut().flatten() {
+                    release.is_overtaken = false;
+                }
+                for append in world.appends.iter_mut().flatten() {
+                    if let Entry::Eviction { is_unchanged } = &mut append.entry {
+                        *is_unchanged = true;
+                    }
+                }
             });
         }
     }
 
     fn lifecycle_steps(world: &World, id: usize, steps: &mut Steps<'_>) {
         let start = |world: &mut World| {
-            let mut node = Node::default();
-            Self::load(&mut node, world.instance, world.primary.log);
+            let mut node = Node { view: world.primary.log, ..Node::default() };
+            Self::enter_instance(&mut node, world.instance);
             world.nodes[id] = Some(node);
         };
         if world.nodes[id].is_some() {
@@ -116,49 +128,56 @@ impl Coordination {
         }
     }
 
-    /// Replaces everything that the node has read from an earlier instance.
-    fn load(node: &mut Node, instance: u8, log: Placement) {
+    fn enter_instance(node: &mut Node, instance: Instance) {
         node.instance = instance;
-        node.view = log;
         node.watch = None;
-        node.adoption_delay = LEASE;
+        node.recovery_delay = LEASE;
     }
 
     fn renewal_steps(&self, world: &World, id: usize, node: &Node, steps: &mut Steps<'_>) {
         match node.renewal {
             Some(renewal) if renewal.is_committed => steps.add("receives the response to its renewal", |world| {
-                self.finish_renewal(world.node_mut(id), id, renewal);
+                self.finish_renewal(world.node_mut(id), renewal);
             }),
             _ if world.is_down => {}
+            // A later read could only return more entries, so the worst case is to read right after the update.
             Some(renewal) => steps.add("has its lease row updated", |world| {
-                world.beat(id);
-                // The update sees the latest version of the row, even if that is newer than the snapshot.
-                let evicted_at = world.primary.evicted_at[id];
-                let is_snapshot_stale = evicted_at > renewal.log.index && self.has(Rule::EvictionMarksLease);
-                let is_banned = evicted_at > 0 && !self.has(Rule::EvictedNodeRenews);
-                let is_granted = !is_snapshot_stale && !is_banned;
-                world.node_mut(id).renewal = is_granted.then_some(Renewal { is_committed: true, ..renewal });
+                world.write_row(id, LeaseRow { is_released: false, reported: renewal.report });
+                if let Some(release) = &mut world.releases[id] {
+                    release.is_overtaken = true;
+                }
+                let log = renewal.log.or(Some(world.primary.log));
+                world.node_mut(id).renewal = Some(Renewal { log, report: 0, is_committed: true, ..renewal });
             }),
-            None => steps.add("sends a renewal, which takes its snapshot", |world| {
-                let log = world.primary.log;
-                let renewal = Renewal { instance: world.instance, log, remaining: LEASE, is_committed: false };
-                world.node_mut(id).renewal = Some(renewal);
+            None => steps.add("sends a renewal", |world| {
+                let instance = world.instance;
+                // Any other node may have missed the registration of a node that is still serving.
+                let may_report = node.lease > 0 || !self.has(Rule::ReportNeedsLease);
+                let report = if node.view.is_recovering && may_report { node.view.instance } else { 0 };
+                // A single statement takes its snapshot before it waits for the lock on the lease row.
+                let log = (!self.has(Rule::ReadAfterUpdate)).then_some(world.primary.log);
+                world.node_mut(id).renewal =
+                    Some(Renewal { instance, report, log, remaining: LEASE, is_committed: false });
             }),
         }
     }
 
-    fn finish_renewal(&self, node: &mut Node, id: usize, Renewal { instance, log, remaining, .. }: Renewal) {
-        let before = *node;
+    fn finish_renewal(&self, node: &mut Node, Renewal { instance, log, remaining, .. }: Renewal) {
+        let log = log.expect("a committed renewal has read the log");
         node.renewal = None;
-        if instance != node.instance {
-            Self::load(node, instance, if self.has(Rule::ReloadOnNewInstance) { log } else { before.view });
+        let is_new_instance = instance != node.instance;
+        // Within an instance, pushed entries can put a node ahead of the response.
+        let has_lost_entries = !log.contains(&node.view) && (is_new_instance || !node.view.contains(&log));
+        if is_new_instance {
+            Self::enter_instance(node, instance);
         }
-        if log.index > node.view.index {
+        if log.contains(&node.view) || (has_lost_entries && self.has(Rule::ReloadOnNewInstance)) {
             node.view = log;
         }
-        // A node that has served without a break knows that no lost entry has given the module to anyone else.
-        let continues = before.is_serving(id) && before.view == node.view;
-        node.lease = if !node.is_settled() && !continues && self.has(Rule::ContinueOnlyIfServing) {
+        // A node without a break in its lease has not been evicted, and it has applied every move that it took part in.
+        let may_continue = (node.lease > 0 || !self.has(Rule::ContinueNeedsLease))
+            && (!has_lost_entries || !self.has(Rule::ContinueNeedsHistory));
+        node.lease = if node.is_banned || (!node.is_settled() && !may_continue) {
             0
         } else if self.has(Rule::RenewalFromSending) {
             remaining
@@ -167,30 +186,63 @@ impl Coordination {
         };
     }
 
+    fn release_steps(&self, world: &World, id: usize, steps: &mut Steps<'_>) {
+        match world.releases[id] {
+            Some(_) if world.is_down => {}
+            Some(release) => steps.add("has its release checked by the store", |world| {
+                world.releases[id] = None;
+                if !release.is_overtaken || !self.has(Rule::LateWriteIgnored) {
+                    world.write_row(id, LeaseRow { is_released: true, ..world.primary.rows[id] });
+                }
+            }),
+            None if world.budget.releases > 0 && world.nodes[id].is_some() => {
+                steps.add_fault("sends a release", |world| {
+                    world.budget.releases -= 1;
+                    world.releases[id] = Some(Release { is_overtaken: false });
+                    let node = world.node_mut(id);
+                    node.renewal = None;
+                    if self.has(Rule::StopBeforeRelease) {
+                        node.lease = 0;
+                    }
+                });
+            }
+            None => {}
+        }
+    }
+
     fn log_steps(&self, world: &World, id: usize, node: &Node, steps: &mut Steps<'_>) {
         if let Some(other) = world.nodes[1 - id]
-            && other.view.index > node.view.index
+            && other.view != node.view
+            && other.view.contains(&node.view)
             && (other.instance == node.instance || !self.has(Rule::PushInInstance))
         {
             steps.add("receives new entries from the other process", |world| world.node_mut(id).view = other.view);
         }
-        let is_current = !world.is_down && node.instance == world.instance && node.view == world.primary.log;
-        if is_current && node.is_settled() && node.view.owner == id && world.budget.moves > 0 {
+        if world.is_down || node.instance != world.instance || node.view != world.primary.log {
+            return;
+        }
+        if !node.view.is_registered[id] && node.view.instance == node.instance {
+            steps.add("registers", |world| {
+                world.extend_log().is_registered[id] = true;
+                world.node_mut(id).view = world.primary.log;
+            });
+        }
+        if node.is_settled() && node.view.is_owner(id) && node.view.is_registered[1 - id] && world.budget.moves > 0 {
             steps.add_fault("moves the module", |world| {
                 world.budget.moves -= 1;
-                world.primary.log = Placement { index: node.view.index + 1, owner: 1 - id, ..node.view };
+                world.extend_log().assign(1 - id);
                 world.node_mut(id).view = world.primary.log;
             });
         }
     }
 
     fn watch_steps(&self, world: &World, id: usize, node: &Node, steps: &mut Steps<'_>) {
-        if world.is_down || node.instance != world.instance || node.view.owner == id {
+        if world.is_down || node.instance != world.instance || node.view.is_owner(id) {
             return;
         }
-        steps.add("reads the other heartbeat", |world| {
+        steps.add("reads the other lease row", |world| {
             let remaining = match node.watch {
-                _ if !self.has(Rule::WatchForALease) => 0,
+                _ if world.primary.rows[1 - id].is_released || !self.has(Rule::WatchForALease) => 0,
                 Some(watch) if watch.is_unchanged => watch.remaining,
                 _ => LEASE,
             };
@@ -203,20 +255,24 @@ impl Coordination {
             return;
         }
         let send = |world: &mut World, entry| {
-            world.appends[id] = Some(Append { entry, instance: node.instance, after: node.view.index });
+            world.appends[id] = Some(Append { entry, instance: node.instance, after: node.view.lengths });
         };
-        if !node.is_settled() {
-            if node.adoption_delay == 0 || !self.has(Rule::AdoptAfterALease) {
-                steps.add("sends an adoption", |world| send(world, Entry::Adoption));
-            }
-        } else if let Some(Watch { remaining: 0, is_unchanged, .. }) = node.watch
-            && node.view.owner != id
+        if node.view.instance != node.instance {
+            return steps.add("sends `ChangeStore`", |world| send(world, Entry::ChangeStore));
+        }
+        if node.view.is_recovering && self.may_end_recovery(world, id, node) {
+            steps.add("sends `RecoverStore`", |world| send(world, Entry::RecoverStore));
+        }
+        if let Some(Watch { remaining: 0, is_unchanged, .. }) = node.watch
+            && !node.view.is_owner(id)
+            && node.view.is_registered[id]
+            && (!node.view.is_recovering || !self.has(Rule::RecoveryReassignsNothing))
         {
             let eviction = Entry::Eviction { is_unchanged };
             if world.nodes[1 - id].is_none() {
                 steps.add("sends an eviction", |world| send(world, eviction));
             } else if world.budget.suspicions > 0 {
-                steps.add_fault("sends an eviction of a slow process", |world| {
+                steps.add_fault("sends an eviction of a running process", |world| {
                     world.budget.suspicions -= 1;
                     send(world, eviction);
                 });
@@ -224,65 +280,88 @@ impl Coordination {
         }
     }
 
+    fn may_end_recovery(&self, world: &World, id: usize, node: &Node) -> bool {
+        let has_waited = node.recovery_delay == 0 || !self.has(Rule::RecoverAfterALease);
+        (has_waited && self.has(Rule::RecoveryTimesOut)) || self.has_all_reports(world, id, node)
+    }
+
+    fn has_all_reports(&self, world: &World, id: usize, node: &Node) -> bool {
+        let has_reported = |of: usize| {
+            let is_awaited = node.view.is_registered[of] && (of == id || self.has(Rule::EveryNodeReports));
+            !is_awaited || world.primary.rows[of].reported == node.instance
+        };
+        !world.is_down && node.instance == world.instance && has_reported(0) && has_reported(1)
+    }
+
     /// Appends a node's entry to the log, unless one of its conditions fails.
-    fn append(&self, world: &mut World, id: usize, Append { entry, instance, after }: Append) {
+    fn append(&self, world: &mut World, id: usize, append: Append) {
         world.appends[id] = None;
-        let log = &mut world.primary.log;
-        if after != log.index || (instance != world.instance && self.has(Rule::AppendInInstance)) {
+        if append.after != world.primary.log.lengths
+            || (append.instance != world.instance && self.has(Rule::AppendInInstance))
+        {
             return;
         }
-        match entry {
-            Entry::Adoption => *log = Placement { index: after + 1, adopted: world.instance, ..*log },
+        match append.entry {
+            Entry::ChangeStore => {
+                let instance = world.instance;
+                let log = world.extend_log();
+                log.instance = instance;
+                log.is_recovering = true;
+            }
+            Entry::RecoverStore => world.extend_log().is_recovering = false,
             Entry::Eviction { is_unchanged: false } if self.has(Rule::EvictIfUnchanged) => {}
-            Entry::Eviction { .. } => {
-                *log = Placement { index: after + 1, owner: id, ..*log };
-                world.primary.evicted_at[1 - id] = after + 1;
-                if self.has_outages && world.missed_ticks[1 - id] < LEASE {
+            Entry::Eviction { .. } if !self.has(Rule::EvictionLocksLease) => {
+                world.appends[id] = Some(Append { entry: Entry::CheckedEviction, ..append });
+            }
+            Entry::Eviction { .. } | Entry::CheckedEviction => {
+                world.extend_log().assign(id);
+                if let Some(evicted) = &mut world.nodes[1 - id] {
+                    evicted.is_banned = !self.has(Rule::EvictedNodeRenews);
+                }
+                if self.has_outages && world.missed_ticks[1 - id] < LEASE && !world.primary.rows[1 - id].is_released {
                     world.broken = Some(Broken::EvictedDuringOutage);
                 }
             }
         }
     }
 
-    /// Forgets those parts of a node's state that can only lead to a failed append or to a renewal that is granted anyway.
+    /// Forgets those parts of a node's state that can only lead to a failed write, or that are never read again.
     fn reduce(&self, world: &mut World, id: usize) {
-        let checks_heartbeat = self.has(Rule::EvictIfUnchanged);
-        if let Some(Append { entry, instance, after }) = world.appends[id] {
-            let is_late =
-                self.has(Rule::AppendInInstance) && (instance, after) != (world.instance, world.primary.log.index);
-            if is_late || (checks_heartbeat && entry == Entry::Eviction { is_unchanged: false }) {
+        let checks_row = self.has(Rule::EvictIfUnchanged);
+        if let Some(Append { entry, instance, after }) = world.appends[id]
+            && self.has(Rule::AppendInInstance)
+        {
+            let is_late = (instance, after) != (world.instance, world.primary.log.lengths);
+            if is_late || (checks_row && entry == Entry::Eviction { is_unchanged: false }) {
                 world.appends[id] = None;
             }
         }
+        if world.budget.failovers == 0 && self.has(Rule::LateWriteIgnored) {
+            world.releases[id].take_if(|release| release.is_overtaken);
+        }
         let can_evict = world.budget.suspicions > 0 || world.budget.crashes > 0 || world.nodes[1 - id].is_none();
-        let mut oldest_snapshot = u8::MAX;
         if let Some(node) = &mut world.nodes[id] {
             if node.is_settled() {
-                node.adoption_delay = 0;
+                node.recovery_delay = 0;
             }
-            node.watch.take_if(|watch| !can_evict || (checks_heartbeat && !watch.is_unchanged));
-            if let Some(Renewal { log, is_committed: false, .. }) = node.renewal {
-                oldest_snapshot = log.index;
-            }
+            node.watch.take_if(|watch| !can_evict || (checks_row && !watch.is_unchanged));
         }
-        if self.has(Rule::EvictedNodeRenews) {
-            world.standby.evicted_at[id] = 0;
-            if world.primary.evicted_at[id] <= oldest_snapshot {
-                world.primary.evicted_at[id] = 0;
-            }
+        if world.primary.log.instance == world.instance && !world.primary.log.is_recovering {
+            world.primary.rows[id].reported = 0;
         }
+        world.standby.rows[id].reported = 0;
     }
 
     fn check(&self, world: &mut World) {
         match world.serving()[..] {
             [] => {}
-            [(id, node)] => {
+            [node] => {
                 let epoch = self.epoch(node.view);
-                let (last_epoch, last_id) = world.last_served;
+                let (last_epoch, last_owner) = world.last_served;
                 match epoch.cmp(&last_epoch) {
                     Ordering::Less => world.broken = Some(Broken::EpochDecreases),
-                    Ordering::Equal if id != last_id => world.broken = Some(Broken::TwoOwnersOfAnEpoch),
-                    Ordering::Equal | Ordering::Greater => world.last_served = (epoch, id),
+                    Ordering::Equal if node.view.owner != last_owner => world.broken = Some(Broken::TwoOwnersOfAnEpoch),
+                    Ordering::Equal | Ordering::Greater => world.last_served = (epoch, node.view.owner),
                 }
             }
             _ => world.broken = Some(Broken::TwoServe),
@@ -295,7 +374,7 @@ impl Model for Coordination {
     type Step = Step;
 
     fn initial(&self) -> World {
-        World::new(self.budget)
+        World::new(self.budget, self.has_newcomer)
     }
 
     fn steps(&self, world: &World) -> Vec<(Step, World)> {
@@ -304,6 +383,7 @@ impl Model for Coordination {
         for id in 0..2 {
             steps.process = Some(id);
             Self::lifecycle_steps(world, id, &mut steps);
+            self.release_steps(world, id, &mut steps);
             if let Some(node) = &world.nodes[id] {
                 self.renewal_steps(world, id, node, &mut steps);
                 self.log_steps(world, id, node, &mut steps);
@@ -346,7 +426,7 @@ impl Model for Coordination {
 
     fn is_healthy(&self, world: &World) -> bool {
         let is_current = |node: &Node| node.instance == world.instance && node.view == world.primary.log;
-        world.serving().iter().any(|(_, node)| is_current(node) && node.is_settled())
+        world.serving().iter().any(|node| is_current(node) && node.is_settled())
     }
 
     fn describe(world: &World) -> Vec<String> {

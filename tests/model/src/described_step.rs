@@ -1,4 +1,4 @@
-//! Steps that are described in plain text, for the models whose processes all run the same code.
+//! Steps that are described in plain text, for a model whose processes all run the same code.
 
 use std::fmt;
 

@@ -32,11 +32,9 @@
 //!
 //! In addition, a state in which the owner is serving must be reachable from every state without relying on a fault.
 //!
-//! The protocol requires a single log, and leaders that stop granting leases once they are replaced. Both properties
-//! depend on the voters, which are modeled separately in [`voters`]. Shards follow the same protocol as modules, and
-//! [`splits`] and [`entities`] cover their additional behavior. [`succession`] checks the design for replacing a cluster
-//! that has lost its majority, and [`coordination`] the design that is to replace both it and the voters. All models use
-//! the same checker.
+//! The protocol requires a single log, and leases that have ended before a failover commits. Both come from the store,
+//! which is modeled separately in [`coordination`]. Shards follow the same protocol as modules, and [`splits`] and
+//! [`entities`] cover their additional behavior. All models use the same checker.
 //!
 //! # Why not stateright?
 //!
@@ -61,6 +59,4 @@ pub mod real;
 pub mod rule;
 pub mod splits;
 pub mod step;
-pub mod succession;
-pub mod voters;
 pub mod world;

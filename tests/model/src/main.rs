@@ -14,7 +14,7 @@ use outpost_model::{
     rule::{Rule, Rules},
 };
 
-/// Runs a bounded model check of moves, failovers, voter changes and succession.
+/// Runs a bounded model check of moves, failovers and coordination through the store.
 #[derive(Debug, Parser)]
 #[command(name = "outpost-model")]
 struct Args {
@@ -73,11 +73,11 @@ fn main() -> ExitCode {
 fn list() {
     println!("Configurations:");
     for Configuration { name, about, slow, .. } in ALL {
-        println!("  {name:<24} {about}{}", if *slow { " (slow)" } else { "" });
+        println!("  {name:<27} {about}{}", if *slow { " (slow)" } else { "" });
     }
     println!("\nRules:");
     for rule in Rule::all() {
-        println!("  {:<24} {}", rule.name(), rule.text());
+        println!("  {:<27} {}", rule.name(), rule.text());
     }
 }
 
@@ -94,7 +94,7 @@ fn run(name: &str, subject: &Subject, trace: bool) -> bool {
         }
         Some(SearchFailure::TooMany) => "state limit exceeded".to_owned(),
     };
-    println!("{name:<24} {states:>9} states {seconds:>7.2} s  {verdict}");
+    println!("{name:<27} {states:>9} states {seconds:>7.2} s  {verdict}");
     if trace && wrong.is_some() {
         println!("{way}");
     }

@@ -113,7 +113,7 @@ impl Protocol {
             let host = &world.hosts[index(id)];
             let epoch = host.instance.map(|instance| instance.epoch);
             self.admits(world, id)
-                && matches!(host.lease, Lease::Held { .. })
+                && host.lease == Lease::Held
                 && world.log.owner == Some(world.incarnation(id))
                 && epoch == Some(world.log.epoch)
                 && host.instance.is_some_and(|instance| instance.own >= world.store.fence)
@@ -177,7 +177,7 @@ fn changed(world: &World, step: Step, change: &dyn Fn(&mut World)) -> (Step, Wor
 
 /// Returns `true` if the host considers its lease valid.
 fn believes(lease: Lease) -> bool {
-    matches!(lease, Lease::Held { .. } | Lease::Suspended)
+    matches!(lease, Lease::Held | Lease::Suspended)
 }
 
 fn over(call: &Call) -> bool {

@@ -49,21 +49,19 @@ pub enum Rule {
     /// A lease's duration is measured from the request rather than from the arrival of the grant.
     CountFromAsking,
 
-    // The lease, on the leader.
+    // The lease, during a failover.
     /// A failover waits until the owner's lease has expired.
     WaitForLease,
     /// Between a handover and the new owner's activation, a failover waits for the leases of both hosts.
     BothAreSilent,
     /// A new leader does not know the outstanding leases, so it waits a full lease duration before a failover.
     NewLeaderWaits,
-    /// A leader only grants a lease after a majority has confirmed its leadership since the request.
-    GrantConfirmed,
-    /// The leader does not renew an owner's lease while failing its module over.
+    /// The owner's lease is not renewed while its module is being failed over.
     HoldWhileTakingOver,
-    /// The leader withholds the owner's lease until the failover is decided, however long that takes.
+    /// The owner's lease is withheld until the failover is decided, however long that takes.
     HoldUntilDecided,
-    /// A failover is only valid in the term of the leader that proposed it.
-    FailoverInTerm,
+    /// A failover that no longer withholds the lease, such as that of a replaced leader, has no effect.
+    FailoverNeedsHold,
 
     // Callers, and the module's own store.
     /// A call is only retried if it never started.
@@ -91,81 +89,51 @@ pub enum Rule {
     /// A load waits for the save of a cancelled call.
     LoadWaitsForSave,
 
-    // Succession.
-    /// A node only founds a successor once the heartbeat has stood still for a lease, unless the record was released.
-    WaitForHeartbeat,
-    /// A node restarts its wait whenever it hears from a cluster that has a majority.
-    WaitForMajority,
-    /// A swap fails if the record has changed since the node began to wait.
-    SwapIfUnchanged,
-    /// The store rejects a heartbeat from an earlier era, or after a release.
-    HeartbeatInEra,
-    /// A leader only sends heartbeats while it has a majority.
-    HeartbeatNeedsMajority,
-    /// A store lease is measured from sending the heartbeat rather than from the arrival of the response.
-    StoreLeaseFromSending,
-    /// Durable modules and jobs need a store lease in addition to their node's lease.
-    StoreNeedsHeartbeat,
-    /// A cluster that has been without a majority for a whole lease needs a store lease before it resumes.
-    ResumeAfterHeartbeat,
-    /// A cluster stops serving for good before it releases the record.
-    CloseBeforeRelease,
-    /// A cluster stops when it learns that it has a successor.
-    ReplacedClusterStops,
-    /// Every epoch of a successor is higher than every epoch of earlier eras, including those that were never copied.
-    EpochHasEra,
-    /// A job only runs once the copy in the store says that it has started.
-    CopyBeforeJob,
-    /// A heartbeat never replaces the copy with an older one.
-    CopyOnlyAdvances,
-
-    // Coordination through the store.
+    // Leases in the store.
     /// A lease is measured from sending the renewal rather than from the arrival of the response.
     RenewalFromSending,
-    /// A node is only evicted once its heartbeat has stood still for a lease.
+    /// A renewal reads the log after it has updated the lease row, in a later statement.
+    ReadAfterUpdate,
+    /// A node that has not released its lease is only evicted once its lease row has stood still for a lease.
     WatchForALease,
-    /// That wait starts again whenever the watching node has not been able to read the heartbeat.
+    /// That wait starts again whenever the watching node has not been able to read the row.
     WatchWithoutGaps,
-    /// An eviction fails if the heartbeat has changed since the wait began.
+    /// An eviction fails if the lease row has changed since the wait began.
     EvictIfUnchanged,
-    /// An eviction writes its position to the lease row, and a renewal whose snapshot is older grants no lease.
-    EvictionMarksLease,
+    /// An eviction locks the lease row from that check until its entry is committed.
+    EvictionLocksLease,
     /// An evicted node renews its lease as before, without a restart.
     EvictedNodeRenews,
     /// Any node can append to the log, without a leader or a majority.
     AnyNodeDecides,
+    /// A node stops serving before it releases its lease.
+    StopBeforeRelease,
+    /// A lease row ignores a write whose sequence number is lower than its own.
+    LateWriteIgnored,
+
+    // A new instance of the store.
     /// An entry is only appended in the instance of the store that it was meant for.
     AppendInInstance,
     /// A node that finds a new instance reads the log again, even if the log has become shorter.
     ReloadOnNewInstance,
     /// A node ignores pushed entries that come from another instance.
     PushInInstance,
-    /// Until a new instance is adopted, a lease only covers what a node is still serving and the log still assigns to it.
-    ContinueOnlyIfServing,
-    /// A node only adopts a new instance once it has known it for a lease.
-    AdoptAfterALease,
-    /// An adoption moves all epochs into a range that no earlier instance can have used.
+    /// The first entry in a new instance moves all epochs into a range that no earlier instance can have used.
     EpochsPerInstance,
-
-    // The voters.
-    /// Only confirmations received after a lease request count toward granting it.
-    ConfirmAfterAsking,
-    /// A leader needs a majority of the current voters, rather than of the voters that elected it.
-    VotersInForce,
-    /// A voter that loses its data rejoins as a new member without a vote.
-    VoterIsItsData,
-    /// During a voter change, a decision needs a majority of both the old and the new voters.
-    ChangeIsJoint,
-    /// A voter change only starts after the previous one has finished.
-    OneChangeAtATime,
-    /// A voter change only starts while majorities of both the old and the new voters are responding.
-    HealthyBeforeChange,
-    /// A voter keeps its vote when it shuts down, so the voter set never shrinks automatically.
-    StoppingVoterKeepsVote,
-    /// Each vote includes the voter's last contact with a leader, and a new leader measures leases from the latest one.
-    VotesTellContact,
-    /// A voter does not persist its last leader contact, so it treats startup as a contact.
-    StartIsContact,
+    /// Until the recovery ends, a node only gets a lease if its previous one is still running.
+    ContinueNeedsLease,
+    /// Until the recovery ends, a node only gets a lease if every entry that it has applied is still in the log.
+    ContinueNeedsHistory,
+    /// Nobody is evicted during a recovery, even if its lease row says that it has released its lease.
+    RecoveryReassignsNothing,
+    /// Without reports, a node only ends a recovery once it has known the new instance for a lease.
+    RecoverAfterALease,
+    /// After that lease, the recovery ends even if reports are missing.
+    RecoveryTimesOut,
+    /// A recovery only ends early if every registered node has reported that it has applied the first entry.
+    EveryNodeReports,
+    /// A report only counts if the node has kept its lease through the change.
+    ReportNeedsLease,
 }
 
 impl Rule {
@@ -177,11 +145,6 @@ impl Rule {
     /// Returns the rule's name on the command line.
     pub fn name(self) -> String {
         self.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
-    }
-
-    /// Returns whether the rule is about the voters.
-    pub fn is_of_voters(self) -> bool {
-        self >= Self::ConfirmAfterAsking
     }
 
     /// Returns a one-sentence description of the rule.

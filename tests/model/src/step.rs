@@ -11,16 +11,15 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "`Display` describes each step")]
 pub enum Step {
-    // Steps of the leader and the log.
+    // Steps of the leader and the store.
     StartMove { to: HostId },
     AbortMove,
     AssignOfGone { to: HostId },
     Failover { to: HostId },
     CommitAssign { to: HostId },
     AbortFailover,
-    Elect,
+    ChangeLeader,
     Renew(HostId),
-    RenewByOldLeader(HostId),
 
     // Steps of a host's lease, its view of the log, and its process.
     Learn(HostId),
@@ -62,7 +61,7 @@ impl Step {
             Self::LeaseEnds(_)
                 | Self::Suspend(_)
                 | Self::Crash(_)
-                | Self::Elect
+                | Self::ChangeLeader
                 | Self::ReplyLost(_)
                 | Self::Event { input: Input::Failed | Input::Lost | Input::NotReceived(_), .. }
         )
@@ -106,9 +105,8 @@ impl fmt::Display for Step {
             Self::Failover { to } => write!(f, "leader: withholds leases and proposes Assign to {}", name(to)),
             Self::CommitAssign { to } => write!(f, "log: the Assign to {} commits", name(to)),
             Self::AbortFailover => write!(f, "leader: times out on its proposal and stops withholding leases"),
-            Self::Elect => write!(f, "log: another leader is elected"),
-            Self::Renew(host) => write!(f, "leader: grants {} a lease", name(host)),
-            Self::RenewByOldLeader(host) => write!(f, "old leader: grants {} a lease", name(host)),
+            Self::ChangeLeader => write!(f, "log: another node becomes the leader"),
+            Self::Renew(host) => write!(f, "store: grants {} a lease", name(host)),
             Self::Learn(host) => write!(f, "{}: applies the log", name(host)),
             Self::TakeLease(host) => write!(f, "{}: uses the lease that it was granted", name(host)),
             Self::LeaseEnds(host) => write!(f, "fault: {}'s lease expires while it is running", name(host)),

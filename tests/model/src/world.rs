@@ -130,14 +130,9 @@ pub enum Lease {
     Granted {
         /// The version that the host must apply first.
         must: Version,
-        /// Whether the lease was granted by a leader that had already been replaced.
-        old: bool,
     },
     /// The lease is valid.
-    Held {
-        /// Whether the lease was granted by a leader that had already been replaced.
-        old: bool,
-    },
+    Held,
     /// The lease has expired, but the host has not noticed because its clock was stopped.
     Suspended,
 }
@@ -216,7 +211,7 @@ pub struct Host {
     pub term: Term,
     /// The instance, if there is one.
     pub instance: Option<Instance>,
-    /// Whether the host has contacted the current leader. Only tracked while `new-leader-waits` is disabled.
+    /// Whether the current leader has seen the host renew its lease. Only tracked while `new-leader-waits` is disabled.
     pub heard: bool,
 }
 
@@ -265,7 +260,7 @@ pub enum Proposal {
         to: Incarnation,
         /// Whether the proposer is still the leader.
         leads: bool,
-        /// Whether the leader is still withholding leases from the hosts being replaced.
+        /// Whether leases are still being withheld from the hosts being replaced.
         hold: bool,
     },
 }
@@ -335,7 +330,7 @@ pub struct Budget {
     /// Remaining crashes.
     pub crashes: u8,
     /// Remaining leader changes.
-    pub elections: u8,
+    pub leader_changes: u8,
     /// Remaining lease expirations that go unnoticed because the host's clock is stopped.
     pub suspensions: u8,
     /// Remaining failures of factories, transfers and hooks. If any are allowed, each of these jobs is a separate step.
@@ -372,16 +367,6 @@ pub enum Broken {
     OtherContent,
     /// INV-8: A key has two concurrent writers.
     TwoWriters,
-    /// A leader granted a lease after it had been replaced.
-    LeaseOfReplacedLeader,
-    /// A leader did not wait for a lease granted by an earlier leader.
-    LeaseCountedTooEarly,
-    /// A later leader is missing a committed entry.
-    CommittedEntryLost,
-    /// INV-12: A cluster wrote to the store after its successor had raised the fence.
-    WriteOfReplacedCluster,
-    /// A successor ran a job without knowing that it had already started.
-    JobTwice,
     /// INV-1: The module was served in a lower epoch than before.
     EpochDecreases,
     /// A node was evicted before it had had a whole lease in which to reach the store.
@@ -403,13 +388,8 @@ impl std::fmt::Display for Broken {
             Self::WriteBelowFence => "INV-12: the store accepts a write from an epoch below its fence",
             Self::OtherContent => "INV-3: an owner serves a state that the assignment does not specify",
             Self::TwoWriters => "INV-8: a key has two writers",
-            Self::LeaseOfReplacedLeader => "a leader grants a lease that was requested after it was replaced",
-            Self::LeaseCountedTooEarly => "a leader measures leases from a time before a granted request",
-            Self::CommittedEntryLost => "a later leader is missing a committed entry",
-            Self::WriteOfReplacedCluster => "INV-12: the store accepts a write from a replaced cluster",
             Self::EpochDecreases => "INV-1: the module is served in a lower epoch than before",
             Self::EvictedDuringOutage => "a node is evicted because the store was unreachable",
-            Self::JobTwice => "a successor runs a job that has already started",
         })
     }
 }
@@ -464,7 +444,7 @@ impl World {
         let host = Host {
             generation: 1,
             up: true,
-            lease: Lease::Held { old: false },
+            lease: Lease::Held,
             view: log,
             core,
             term: Term::None,

@@ -37,12 +37,6 @@ fn protocol_holds_for_stateless_modules() {
 
 #[test]
 #[ignore = "slow"]
-fn protocol_holds_while_the_voters_change() {
-    holds("voters");
-}
-
-#[test]
-#[ignore = "slow"]
 fn protocol_holds_without_reductions_and_with_failing_jobs() {
     holds("core");
 }
@@ -115,7 +109,7 @@ fn state_reduction_does_not_change_the_verdict() {
 
 #[test]
 fn counterexample_trace_lists_every_step() {
-    for (rule, what) in [(Rule::BackIfNeverOpened, "INV-1: "), (Rule::VotersInForce, "grants")] {
+    for (rule, what) in [(Rule::BackIfNeverOpened, "INV-1: "), (Rule::LateWriteIgnored, "has its release checked")] {
         let found = rule.missed_in().explore();
         let trace = found.trace;
         assert!(trace.contains(&format!("{:>4}. ", found.steps)), "the trace is incomplete:\n{trace}");

@@ -3,7 +3,7 @@
 //! It consists of the exclusive `register` module, the `desk` module that calls it, and the stateful modules in
 //! [`state`].
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::time::Duration;
 
 use outpost::{App, BoxError, Budget, Context, Module, State, StateClass};
 use tonic::{Request, Response, Status, service::Interceptor};
@@ -42,23 +42,13 @@ pub const CALL: &str = "call-id";
 pub struct Admit {
     /// The module's name.
     pub module: &'static str,
-    generation: u64,
 }
 
 impl Admit {
-    /// Creates an interceptor for the node that uses `data_dir`.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if the node's generation cannot be read.
-    pub fn new(module: &'static str, data_dir: &Path) -> Result<Self, BoxError> {
-        Ok(Self { module, generation: std::fs::read_to_string(data_dir.join("generation"))?.trim().parse()? })
-    }
-
     /// Records that the module is executing a call or running its background task.
     pub fn note(&self, call: &str) {
         let node = turn().map(|board| board.name().to_owned()).unwrap_or_default();
-        book::admitted(call, self.module, &node, self.generation);
+        book::admitted(call, self.module, &node);
     }
 }
 
@@ -69,22 +59,19 @@ impl Interceptor for Admit {
     }
 }
 
-struct RegisterService {
-    generation: u64,
-}
+struct RegisterService;
 
 #[tonic::async_trait]
 impl Register for RegisterService {
     async fn append(&self, request: Request<Entry>) -> Result<Response<Appended>, Status> {
         let Entry { id, work_ms } = request.into_inner();
         let node = turn().map(|board| board.name().to_owned()).unwrap_or_default();
-        let generation = self.generation;
         if work_ms > 0 {
             tokio::time::sleep(Duration::from_millis(work_ms.into())).await;
         }
         // The effect is recorded last, so that a call cancelled while sleeping has no effect.
-        book::executed(&id, &node, generation);
-        Ok(Response::new(Appended { id, node, generation, ..Appended::default() }))
+        book::executed(&id, &node);
+        Ok(Response::new(Appended { id, node, ..Appended::default() }))
     }
 }
 
@@ -106,26 +93,16 @@ impl Desk for DeskService {
 }
 
 /// Builds the application for one process.
-///
-/// The process generation is read from `data_dir` when a module starts.
 #[must_use]
-pub fn app(data_dir: &Path) -> App {
-    let data: Arc<Path> = data_dir.into();
-    let admit = move |module| {
-        let data = Arc::clone(&data);
-        move |ctx: &Context| pulse::start(ctx, Admit::new(module, &data)?)
-    };
+pub fn app() -> App {
+    let admit = |module| move |ctx: &Context| pulse::start(ctx, Admit { module });
     let register = admit(REGISTER);
     let pad = admit(PAD);
     let shelf = admit(SHELF);
     let ledger = admit(LEDGER);
     let register = move |ctx: Context| {
         let admit = register(&ctx);
-        async move {
-            let admit = admit?;
-            let registering = RegisterService { generation: admit.generation };
-            Ok::<_, BoxError>(RegisterServer::with_interceptor(registering, admit))
-        }
+        async move { Ok::<_, BoxError>(RegisterServer::with_interceptor(RegisterService, admit?)) }
     };
     let pad = move |ctx: Context, list: State<state::List<true>>| {
         let admit = pad(&ctx);

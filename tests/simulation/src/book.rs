@@ -5,6 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
     net::IpAddr,
+    ops::RangeInclusive,
 };
 
 use outpost::simulation::{AssignmentRecord, ObservedHop, ObservedResponse, Placement};
@@ -66,9 +67,15 @@ struct RunHistory {
     now_ms: u64,
     sent: BTreeSet<String>,
     ended: BTreeMap<String, End>,
-    executed: BTreeMap<String, Vec<(String, u64)>>,
-    /// Latest assignment of each module that any node has applied.
+    executed: BTreeMap<String, Vec<String>>,
+    /// Generation of the process on each node, once it has started.
+    generations: BTreeMap<String, u64>,
+    /// Latest assignment of each module that any node has applied, and that is still in the log.
     truth: BTreeMap<String, AssignmentRecord>,
+    /// Indexes of the entries that the store has lost.
+    lost: Vec<RangeInclusive<u64>>,
+    /// Lost assignments. Their owners can serve until their leases end, or until they notice the loss.
+    lost_records: Vec<(String, AssignmentRecord)>,
     /// Assignments, keyed by module and version.
     records: BTreeMap<(String, u64), AssignmentRecord>,
     /// Owners, keyed by module and epoch.
@@ -93,7 +100,6 @@ struct UnverifiedAdmission {
     call: String,
     module: &'static str,
     node: String,
-    generation: u64,
 }
 
 thread_local! {
@@ -182,24 +188,54 @@ pub fn ended(call: &str, end: End) {
     });
 }
 
-/// Records that a process admitted a call, for checking INV-1.
-pub fn admitted(call: &str, module: &'static str, node: &str, generation: u64) {
+/// Records that a node admitted a call, for checking INV-1.
+pub fn admitted(call: &str, module: &'static str, node: &str) {
     HISTORY.with_borrow_mut(|book| {
         let Some(record) = book.truth.get(module) else { return };
-        let is = |who: &(String, u64)| (who.0.as_str(), who.1) == (node, generation);
-        if record.owner.as_ref().is_some_and(is) {
+        if record.owner.as_ref().is_some_and(|owner| book.is_running_on(owner, node)) {
             book.given.insert((module.to_owned(), record.epoch));
         } else {
             // The entries that this node applied during the current millisecond have not been recorded yet, so the
             // check is deferred to `settle`.
-            book.suspects.push(UnverifiedAdmission {
-                call: call.to_owned(),
-                module,
-                node: node.to_owned(),
-                generation,
-            });
+            book.suspects.push(UnverifiedAdmission { call: call.to_owned(), module, node: node.to_owned() });
         }
     });
+}
+
+impl RunHistory {
+    /// Returns `true` if `process` is the one that is running on `node`.
+    fn is_running_on(&self, process: &(String, u64), node: &str) -> bool {
+        let (name, generation) = process;
+        name == node && self.generations.get(node) == Some(generation)
+    }
+
+    fn is_lost(&self, index: u64) -> bool {
+        self.lost.iter().any(|lost| lost.contains(&index))
+    }
+
+    /// Returns `true` if the process on `node` may serve `module`, whose latest assignment is `record`.
+    fn may_serve(&self, node: &str, module: &str, record: &AssignmentRecord) -> bool {
+        let is_owner = |record: &AssignmentRecord| record.owner.as_ref().is_some_and(|it| self.is_running_on(it, node));
+        let is_source = |record: &AssignmentRecord| {
+            record.from.clone().is_some_and(|(name, generation, _)| self.is_running_on(&(name, generation), node))
+        };
+        // An owner that only a lost entry has appointed must have stopped before the first owner in the new instance.
+        let mut lost = self.lost_records.iter().filter(|(name, lost)| {
+            let is_replaced = self.given.range((name.clone(), lost.version + 1)..=(name.clone(), u64::MAX)).next();
+            name == module && is_replaced.is_none()
+        });
+        // The source of a move keeps serving until it releases the module.
+        is_owner(record)
+            || (is_source(record) && !self.given.contains(&(module.to_owned(), record.epoch)))
+            || lost.any(|(_, lost)| is_owner(lost) || is_source(lost))
+    }
+
+    fn lose(&mut self, module: &str, record: &AssignmentRecord) {
+        self.lost_records.push((module.to_owned(), record.clone()));
+        // An entry increments an epoch by at most one, so no epoch is higher than the index of the log.
+        let last_index = self.lost.iter().map(|lost| *lost.end()).max().unwrap_or_default();
+        self.lists.rewind(module.split('/').next().unwrap_or(module), last_index);
+    }
 }
 
 /// Runs the deferred checks, once every node has reported the entries it applied in this millisecond.
@@ -207,17 +243,17 @@ pub fn settle() {
     HISTORY.with_borrow_mut(|book| {
         settle_lists(book);
         settle_given_up(book);
-        for UnverifiedAdmission { call, module, node, generation } in std::mem::take(&mut book.suspects) {
-            let Some(record) = book.truth.get(module) else { continue };
-            let Some((owner, of)) = &record.owner else { continue };
-            let epoch = record.epoch;
-            // The source of a move keeps serving until it releases the module.
-            let gives = record.from.as_ref().is_some_and(|(who, of, _)| (who, of) == (&node, &generation));
-            let given = book.given.contains(&(module.to_owned(), epoch));
-            if (owner, of) != (&node, &generation) && (!gives || given) {
+        for UnverifiedAdmission { call, module, node } in std::mem::take(&mut book.suspects) {
+            // The entries that a node has applied are only visible once it has started.
+            let (Some(record), Some(generation)) = (book.truth.get(module), book.generations.get(&node)) else {
+                continue;
+            };
+            if let Some((owner, of)) = &record.owner
+                && !book.may_serve(&node, module, record)
+            {
                 let text = format!(
-                    "{node}/{generation} admitted {call}, but {owner}/{of} has owned `{module}` since committed epoch \
-                     {epoch}"
+                    "{node}/{generation} admitted {call}, but {owner}/{of} has owned `{module}` since committed epoch {}",
+                    record.epoch
                 );
                 violated(book, "INV-1, two owners", text);
             }
@@ -225,9 +261,39 @@ pub fn settle() {
     });
 }
 
-/// Records that a new process started on a node.
+/// Records that the store has lost the log entries at `indexes`.
+pub fn entries_lost(indexes: RangeInclusive<u64>) {
+    HISTORY.with_borrow_mut(|book| {
+        book.lost.push(indexes.clone());
+        book.truth.clear();
+        // The records of a module are sorted by version, so the last one that is still in the log remains.
+        for ((module, version), record) in book.records.clone() {
+            if indexes.contains(&version) {
+                book.lose(&module, &record);
+            } else if !book.is_lost(version) {
+                book.truth.insert(module, record);
+            }
+        }
+    });
+}
+
+/// Returns `true` if the store has lost the log entry at `index`.
+#[must_use]
+pub fn is_lost(index: u64) -> bool {
+    HISTORY.with_borrow(|book| book.is_lost(index))
+}
+
+/// Records that a new process was launched on a node.
 pub fn begins(node: &str) {
-    HISTORY.with_borrow_mut(|book| book.responses.begins(node));
+    HISTORY.with_borrow_mut(|book| {
+        book.responses.begins(node);
+        book.generations.remove(node);
+    });
+}
+
+/// Records that the process on a node has started.
+pub fn started(node: &str, generation: u64) {
+    HISTORY.with_borrow_mut(|book| book.generations.insert(node.to_owned(), generation));
 }
 
 /// Records that the current node sent or received a response, and checks that it is not stale (INV-1).
@@ -241,10 +307,10 @@ pub fn passes(response: ObservedResponse<'_>) {
 }
 
 /// Records that a call took effect.
-pub fn executed(call: &str, node: &str, generation: u64) {
+pub fn executed(call: &str, node: &str) {
     HISTORY.with_borrow_mut(|book| {
         let by = book.executed.entry(call.to_owned()).or_default();
-        by.push((node.to_owned(), generation));
+        by.push(node.to_owned());
         if by.len() > 1 {
             let text = format!("{call} ran {} times: {by:?}", by.len());
             violated(book, "INV-2, duplicate execution", text);
@@ -252,7 +318,7 @@ pub fn executed(call: &str, node: &str, generation: u64) {
             violated(
                 book,
                 "INV-2, wrong outcome",
-                format!("{call} was reported as not executed, but later ran on {node}/{generation}"),
+                format!("{call} was reported as not executed, but later ran on {node}"),
             );
         }
     });
@@ -268,16 +334,16 @@ pub fn lists<T>(note: impl FnOnce(&mut Lists) -> T) -> T {
 }
 
 /// Records that a call appended an entry to a module's list at the given epoch.
-pub fn appended(call: &str, module: &str, epoch: u64, node: &str, generation: u64) {
+pub fn appended(call: &str, module: &str, epoch: u64, node: &str) {
     HISTORY.with_borrow_mut(|book| {
         // A call may legitimately run twice if its first execution was lost in a failover.
-        book.executed.entry(call.to_owned()).or_default().push((node.to_owned(), generation));
+        book.executed.entry(call.to_owned()).or_default().push(node.to_owned());
         book.lists.appended(module, epoch, call);
         if book.ended.get(call) == Some(&End::NotExecuted) {
             violated(
                 book,
                 "INV-2, wrong outcome",
-                format!("{call} was reported as not executed, but later ran on {node}/{generation}"),
+                format!("{call} was reported as not executed, but later ran on {node}"),
             );
         }
         tell(book);
@@ -288,7 +354,7 @@ fn settle_lists(book: &mut RunHistory) {
     book.lists.settle();
     tell(book);
     for (call, node) in book.lists.arrive(book.now_ms) {
-        book.executed.entry(call.clone()).or_default().push((node.clone(), 0));
+        book.executed.entry(call.clone()).or_default().push(node.clone());
         if book.ended.get(&call) == Some(&End::NotExecuted) {
             violated(
                 book,
@@ -343,6 +409,10 @@ pub fn applied(node: &str, placement: &Placement) {
             if let Some(owner) = &record.owner {
                 book.lists.owned(module, record, owner);
             }
+            if book.is_lost(record.version) {
+                book.lose(module, record);
+                continue;
+            }
             let Some(newest) = book.truth.get(module).cloned() else {
                 book.truth.insert(module.clone(), record.clone());
                 continue;
@@ -364,7 +434,7 @@ pub fn applied(node: &str, placement: &Placement) {
     });
 }
 
-/// Returns the latest assignment of a module that any node has applied.
+/// Returns the latest assignment of a module that any node has applied, and that is still in the log.
 #[must_use]
 pub fn truth(module: &str) -> Option<AssignmentRecord> {
     HISTORY.with_borrow(|book| book.truth.get(module).cloned())

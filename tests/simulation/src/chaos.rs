@@ -30,9 +30,8 @@ pub enum Fault {
     Kill,
     /// A process is killed and restarted with a different address.
     NewAddress,
-    /// A process is killed and restarted under the same name with an empty data directory. This happens at most once
-    /// per run, because a cluster cannot survive two of its three voters losing their data.
-    Wipe,
+    /// All processes, or all but one, are killed at once. Each one is restarted after a different delay.
+    KillMany,
     /// A machine loses power without closing its connections, and is later powered back on.
     PowerCut,
     /// A process shuts down gracefully and is restarted.
@@ -59,18 +58,20 @@ pub enum Fault {
     Rate,
     /// A machine's wall clock jumps.
     Wall,
-    /// A machine's disk is slow.
-    Disk,
+    /// A node's requests to the store are slow.
+    SlowStore,
     /// A module's task fails, possibly often enough to restart and move the module. Its factory may also fail.
     Crash,
     /// The store is unreachable from all nodes.
     StoreOutage,
     /// The store fails over to a new instance after a short outage, without losing any commits.
     StoreFailover,
-    /// The store goes back to a recent snapshot, with or without a change of instance.
+    /// The store goes back to a recent snapshot. If the instance changes too, so do the placement log and the leases.
     StoreRollback,
     /// One node is partitioned from the store, which the others can still reach.
     StoreCutOff,
+    /// One node is partitioned from the store and from all other nodes, but not from the clients.
+    Stranded,
     /// A node's outgoing traffic is held for longer than a short lease, so that its responses arrive after a failover.
     /// This fault is opt-in because it requires clients with long deadlines.
     Mute,
@@ -78,9 +79,9 @@ pub enum Fault {
 
 impl Fault {
     /// Faults that are enabled by default.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::Kill,
-        Self::Wipe,
+        Self::KillMany,
         Self::NewAddress,
         Self::PowerCut,
         Self::Stop,
@@ -95,12 +96,13 @@ impl Fault {
         Self::Suspend,
         Self::Rate,
         Self::Wall,
-        Self::Disk,
+        Self::SlowStore,
         Self::Crash,
         Self::StoreOutage,
         Self::StoreFailover,
         Self::StoreRollback,
         Self::StoreCutOff,
+        Self::Stranded,
     ];
 
     /// Faults that target a single node and can therefore be used in a trap.
@@ -132,7 +134,7 @@ enum Undo {
     Quality(IpAddr, IpAddr),
     Rate(usize),
     Wall(usize),
-    Disk(usize),
+    SlowStore(usize),
     StoreOutage,
     StoreFailover,
     StoreCutOff(usize),
@@ -249,13 +251,7 @@ impl Chaos {
                 if some.is_empty() { all.clone() } else { some }
             }
         };
-        let mut kinds = if only.is_empty() { kinds } else { only.to_vec() };
-        if kinds.contains(&Fault::Wall) && kinds.len() > 1 {
-            // A node that lost its data derives its generation from the wall clock. If that clock was ahead earlier,
-            // the new process would appear older than its predecessor, so these two faults are never combined.
-            let one = if random.random_bool(0.5) { Fault::Wall } else { Fault::Wipe };
-            kinds.retain(|kind| *kind != one);
-        }
+        let kinds = if only.is_empty() { kinds } else { only.to_vec() };
         Self {
             every_ms: random.random_range(700.0..6000.0),
             move_every_ms: random.random_range(300.0..5000.0),
@@ -420,8 +416,8 @@ impl Chaos {
     fn end_of(&mut self, fault: Fault, now: u64) -> u64 {
         let longest_ms = match fault {
             Fault::StoreFailover | Fault::StoreRollback => MAX_FAILOVER_MS,
-            // Shards only move off a node after it has been cut off for five to six seconds.
-            Fault::StoreCutOff => self.longest_ms + 10_000,
+            // These faults only get interesting once they have outlasted the lease.
+            Fault::StoreCutOff | Fault::Stranded => self.longest_ms + 8000,
             _ => self.longest_ms,
         };
         let duration_ms: u64 = self.random.random_range(50..=longest_ms);
@@ -439,11 +435,6 @@ impl Chaos {
     }
 
     fn inject(&mut self, fault: Fault, victim: usize, now: u64, sites: &mut [SimNode], network: &NetworkHandle) {
-        // Only wipe a node if enough other voters hold a copy of the log.
-        let fault = match fault {
-            Fault::Wipe if !can_lose_data(sites, victim) => Fault::Kill,
-            fault => fault,
-        };
         let until = self.end_of(fault, now);
         let ips: Vec<IpAddr> = sites.iter().map(SimNode::ip).collect();
         let me = ips[victim];
@@ -454,17 +445,20 @@ impl Chaos {
         network.note(&format!("{fault:?} {victim} {other} {until}"));
         *self.counts.entry(fault.name()).or_default() += 1;
         match fault {
-            Fault::Kill | Fault::NewAddress | Fault::PowerCut | Fault::Wipe => {
-                if fault == Fault::Wipe {
-                    self.kinds.retain(|kind| *kind != Fault::Wipe);
-                    sites[victim].loses_data = true;
-                }
+            Fault::Kill | Fault::NewAddress | Fault::PowerCut => {
                 if fault == Fault::PowerCut {
                     network.switch_off(me);
                 }
                 sites[victim].kill();
                 sites[victim].restart_at = Some(until);
                 sites[victim].changes_address |= fault == Fault::NewAddress;
+            }
+            Fault::KillMany => {
+                let survives = self.random.random_bool(0.5);
+                for site in sites.iter_mut().filter(|site| !survives || site.index != other) {
+                    site.kill();
+                    site.restart_at = Some(self.end_of(fault, now));
+                }
             }
             // The node is restarted once it has exited.
             Fault::Stop => sites[victim].stop(),
@@ -494,10 +488,10 @@ impl Chaos {
                 sites[victim].machine.set_wall_offset(wrong);
                 self.later(until, Undo::Wall(victim));
             }
-            Fault::Disk => {
+            Fault::SlowStore => {
                 let max = Duration::from_millis(self.random.random_range(5..600));
-                sites[victim].machine.set_disk(max);
-                self.later(until, Undo::Disk(victim));
+                sites[victim].machine.set_store_latency(max);
+                self.later(until, Undo::SlowStore(victim));
             }
             Fault::StoreOutage => {
                 simulation::take_store_down(true);
@@ -513,9 +507,12 @@ impl Chaos {
                     self.rollback = Some(Rollback::new(&mut self.random, now, until - now));
                 }
             }
-            Fault::StoreCutOff => {
+            Fault::StoreCutOff | Fault::Stranded => {
                 sites[victim].machine.set_reaches_store(false);
                 self.later(until, Undo::StoreCutOff(victim));
+                if fault == Fault::Stranded {
+                    self.disturb(Fault::Isolate, me, ips[other], &ips, now..until, network);
+                }
             }
         }
     }
@@ -645,22 +642,13 @@ impl Trap {
     }
 }
 
-/// Returns `true` if the cluster can survive `victim` losing its data.
-fn can_lose_data(sites: &mut [SimNode], victim: usize) -> bool {
-    let name = sites[victim].name.clone();
-    let mut voters =
-        sites.iter_mut().filter_map(|site| site.look(|seen| seen.is_leader().then(|| seen.voters())).flatten());
-    let voters = voters.next().unwrap_or_default();
-    voters.len() >= 3 || (!voters.is_empty() && !voters.contains(&name))
-}
-
 fn undo(undo: Undo, sites: &mut [SimNode], network: &NetworkHandle) {
     match undo {
         Undo::Link(from, to) => network.set(from, to, Link::Up),
         Undo::Quality(from, to) => network.set_quality(from, to, None),
         Undo::Rate(index) => sites[index].machine.set_rate(1.0),
         Undo::Wall(index) => sites[index].machine.set_wall_offset(0),
-        Undo::Disk(index) => sites[index].machine.set_disk(Duration::from_millis(1)),
+        Undo::SlowStore(index) => sites[index].machine.set_store_latency(Duration::from_millis(1)),
         Undo::StoreOutage => simulation::take_store_down(false),
         Undo::StoreFailover => {
             store::fail_over();

@@ -4,17 +4,17 @@
 //! headers, encryption or database requests. CPU time is real, but it comes from a lightly optimized build that makes
 //! almost no system calls, so only compare it with other runs of the simulation.
 
-use std::{fmt, io, path::Path};
+use std::{fmt, io};
 
-use outpost::{Shards, simulation};
+use outpost::{App, Module, Shards, simulation};
 
 use crate::{
     book, interpose,
     machine::{Names, set_right_time},
     network::{MS, NetworkHandle, Quality},
     run::SECOND,
+    shards::Shard,
     site::SimNode,
-    succession,
 };
 
 /// Duration of each turn, in milliseconds. With the usual 1 ms, taking turns would cost more than running the nodes.
@@ -55,6 +55,10 @@ pub struct Progress {
     pub log_index: u64,
 }
 
+fn app() -> App {
+    App::new("register", "1.0.0").add(Module::entities("tally", Shard).sharded(Shards::new(256)))
+}
+
 struct Cluster {
     now: u64,
     network: NetworkHandle,
@@ -63,19 +67,13 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn new(size: usize, data: &Path) -> Self {
+    fn new(size: usize) -> Self {
         let network = NetworkHandle::new(0, Quality { min: 0.1, max: 0.5, loss: 0.0 });
         let names = Names::default();
-        let settings = [
-            ("cluster.seeds", SimNode::seeds(3)),
-            ("cluster.initial_voters", r#"["n1", "n2", "n3"]"#.to_owned()),
-            ("store.url", simulation::STORE.to_owned()),
-        ];
-        let settings = settings.map(|(key, value)| (key.to_owned(), value));
         let mut nodes = Vec::new();
         for index in 0..size {
-            let mut node = SimNode::new(index, &network, &names, data, &settings);
-            node.app = |_| succession::app(Shards::new(256));
+            let mut node = SimNode::new(index, &network, &names, &[]);
+            node.app = app;
             node.machine.set_rate(TURN_MS as f64);
             // Spread the starts over a second, so that the nodes' timers don't all fire in the same turn.
             node.restart_at = Some(SECOND * index as u64 / size as u64);
@@ -106,16 +104,16 @@ impl Cluster {
     }
 }
 
-/// Starts a cluster of at least three nodes, waits until it is idle and measures it. Only works on Linux.
+/// Starts a cluster of `size` nodes, waits until it is idle and measures it. Only works on Linux.
 ///
 /// Like [`run`](crate::run::run), this should be called on a fresh thread.
 ///
 /// # Errors
 /// Returns an error if a node exits or loses its lease during the measurement, or if the cluster never becomes idle.
-pub fn measure(size: usize, data: &Path, mut report: impl FnMut(Progress)) -> io::Result<IdleCost> {
+pub fn measure(size: usize, mut report: impl FnMut(Progress)) -> io::Result<IdleCost> {
     interpose::seed(0);
     interpose::set_now(SECOND);
-    let mut cluster = Cluster::new(size, data);
+    let mut cluster = Cluster::new(size);
     let mut last_change = Progress::default();
     loop {
         let progress = cluster.run_for_one_second()?;

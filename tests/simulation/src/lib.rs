@@ -2,15 +2,16 @@
 //!
 //! ```text
 //! seed ─▶ chaos ───▶ network: links are cut, slow, held ─┐
-//!           │                                            ├─▶ machines: node ◀─gossip, Raft, calls─▶ node     clients
-//!           ├──────▶ processes crash, pause, restart ────┤                                                     │
-//!           └──────▶ clocks jump, disks are slow ────────┘                 book: history and invariant checks ◀┘
+//!           ├──────▶ processes crash, pause, restart ────┼─▶ machines: node ◀─gossip, entries, calls─▶ node   clients
+//!           ├──────▶ clocks jump ────────────────────────┤                                                      │
+//!           └──────▶ the store fails, goes back in time ─┘                  book: history and invariant checks ◀┘
 //! ```
 //!
 //! Each node is a complete `App::start`, including the ingress, gossip, the placement log, leases, links and the admin
-//! API. The node crate is built with `--cfg outpost_simulation`, which makes it use the sockets, clocks and disk of a
-//! `machine::Machine`. The machines take turns on a single thread, running for one simulated millisecond each, and all
-//! randomness is derived from the seed (see `interpose`). As a result, any run can be replayed from its seed.
+//! API. The node crate is built with `--cfg outpost_simulation`, which makes it use the sockets and clocks of a
+//! `machine::Machine`, and a store that all nodes share. The machines take turns on a single thread, running for one
+//! simulated millisecond each, and all randomness is derived from the seed (see `interpose`). As a result, any run can be
+//! replayed from its seed.
 //!
 //! turmoil covers much of the same ground, but it cannot pause a process or suspend a machine, it uses one clock for
 //! all machines, and it drops data sent during a partition, which TCP would retransmit.
@@ -22,6 +23,7 @@ compile_error!(
 );
 
 pub mod app;
+pub mod availability;
 pub mod book;
 pub mod chaos;
 pub mod clients;
@@ -44,7 +46,6 @@ pub mod site;
 pub mod state;
 pub mod status;
 pub mod store;
-mod succession;
 
 /// The generated code.
 #[allow(

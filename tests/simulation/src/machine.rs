@@ -1,4 +1,4 @@
-//! A simulated machine, with its clocks, its disk and the runtime of the process running on it.
+//! A simulated machine, with its clocks and the runtime of the process running on it.
 //!
 //! Each runtime uses tokio's paused clock, which is advanced on every turn according to the machine's clock rate. A
 //! paused process gets no turns while its clocks keep running. A suspended machine also gets no turns, but its
@@ -48,8 +48,8 @@ pub struct MachineEnv {
     suspended: AtomicU64,
     /// Offset of the wall clock from the true time, in nanoseconds.
     wrong: AtomicI64,
-    /// Maximum disk latency, in microseconds.
-    disk: AtomicU64,
+    /// Maximum latency of a store request, in microseconds.
+    store_latency: AtomicU64,
     reaches_store: AtomicBool,
     control: Mutex<Option<Handle>>,
 }
@@ -95,7 +95,7 @@ impl simulation::Machine for MachineEnv {
     }
 
     fn disk(&self) -> Duration {
-        let max = self.disk.load(Ordering::Relaxed);
+        let max = self.store_latency.load(Ordering::Relaxed);
         Duration::from_micros(rand::random_range(0..=max))
     }
 
@@ -195,7 +195,7 @@ impl Machine {
             names: Arc::clone(names),
             suspended: AtomicU64::new(0),
             wrong: AtomicI64::new(0),
-            disk: AtomicU64::new(1000),
+            store_latency: AtomicU64::new(1000),
             reaches_store: AtomicBool::new(true),
             control: Mutex::default(),
         };
@@ -232,14 +232,20 @@ impl Machine {
         self.board.wrong.store(seconds * 1_000_000_000, Ordering::Relaxed);
     }
 
-    /// Sets the maximum disk latency.
-    pub fn set_disk(&self, max: Duration) {
-        self.board.disk.store(u64::try_from(max.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    /// Sets the maximum latency of the machine's store requests.
+    pub fn set_store_latency(&self, max: Duration) {
+        self.board.store_latency.store(u64::try_from(max.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Sets whether the machine can reach the store.
     pub fn set_reaches_store(&self, reaches_store: bool) {
         self.board.reaches_store.store(reaches_store, Ordering::Relaxed);
+    }
+
+    /// Returns `true` if the machine can reach the store.
+    #[must_use]
+    pub fn reaches_store(&self) -> bool {
+        self.board.reaches_store.load(Ordering::Relaxed)
     }
 
     /// Returns `true` if a process is running on the machine.

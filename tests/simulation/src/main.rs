@@ -4,7 +4,6 @@ use std::{
     collections::BTreeMap,
     fmt,
     io::{self, Write as _},
-    path::Path,
     process::{Child, Command, ExitCode, Stdio},
     thread,
     time::{Duration, Instant},
@@ -105,9 +104,6 @@ struct Options {
     /// Instead of injecting faults, block all shared worker threads on every node.
     #[arg(long)]
     hog: bool,
-    /// Run nodes without disks, and inject faults that cause their cluster to be replaced.
-    #[arg(long, conflicts_with_all = ["hog", "with", "only"])]
-    diskless: bool,
 }
 
 /// Safety rules that can be disabled with `--break`.
@@ -161,8 +157,8 @@ enum Broken {
     LostReply,
     /// Commit an attempt that finishes after its call was reported as failed.
     LateEffect,
-    /// Keep serving durable entities while heartbeats to the store are failing. Requires `--diskless`.
-    NoStoreLease,
+    /// Stop serving replicated modules while the node has no lease.
+    LeasedReplicas,
     /// Respond to a call while the commit that it shares with others is still in flight.
     OpenOutputGate,
 }
@@ -202,22 +198,14 @@ impl Options {
             Broken::TwoHolders => SafetyRule::UniqueValueHasOneHolder,
             Broken::LostReply => SafetyRule::CallEndsInReply,
             Broken::LateEffect => SafetyRule::FailureRemovesCall,
-            Broken::NoStoreLease => SafetyRule::EntitiesNeedStoreLease,
+            Broken::LeasedReplicas => SafetyRule::ReplicasNeedNoLease,
             Broken::OpenOutputGate => SafetyRule::ResponseWaitsForCommit,
         });
         let with = self.with.iter().map(|extra| match extra {
             Extra::Suspend => Fault::Suspend,
             Extra::Mute => Fault::Mute,
         });
-        Plan {
-            seed,
-            seconds: self.seconds,
-            broken,
-            with: with.collect(),
-            only: self.only.clone(),
-            hog: self.hog,
-            diskless: self.diskless,
-        }
+        Plan { seed, seconds: self.seconds, broken, with: with.collect(), only: self.only.clone(), hog: self.hog }
     }
 
     /// Converts the options back into command-line arguments.
@@ -231,7 +219,6 @@ impl Options {
             written.extend(["--break".to_owned(), name]);
         }
         written.extend(self.hog.then(|| "--hog".to_owned()));
-        written.extend(self.diskless.then(|| "--diskless".to_owned()));
         for extra in &self.with {
             if let Some(name) = name(&|| extra.to_possible_value()) {
                 written.extend(["--with".to_owned(), name]);
@@ -274,21 +261,17 @@ impl FormatTime for SimulatedTime {
     }
 }
 
-/// Runs a simulation with a temporary directory for the nodes' data.
-fn simulate<T: Send>(simulation: impl FnOnce(&Path) -> T + Send) -> io::Result<T> {
-    // Use a RAM disk if available, since disk latency is simulated anyway.
-    let memory = Path::new("/dev/shm");
-    let data = if memory.is_dir() { tempfile::tempdir_in(memory)? } else { tempfile::tempdir()? };
-    // Run on a fresh thread, because earlier activity on this one would affect the random numbers.
+/// Runs a simulation on a fresh thread, because earlier activity on this one would affect the random numbers.
+fn simulate<T: Send>(simulation: impl FnOnce() -> T + Send) -> io::Result<T> {
     thread::scope(|scope| {
-        let running = thread::Builder::new().stack_size(16 << 20).spawn_scoped(scope, || simulation(data.path()))?;
+        let running = thread::Builder::new().stack_size(16 << 20).spawn_scoped(scope, simulation)?;
         running.join().map_err(|_| io::Error::other("the simulation itself panicked"))
     })
 }
 
 fn measure_idle(nodes: usize) -> io::Result<bool> {
-    let cost = simulate(|data| {
-        idle::measure(nodes, data, |Progress { seconds, leased, log_index }| {
+    let cost = simulate(|| {
+        idle::measure(nodes, |Progress { seconds, leased, log_index }| {
             eprintln!("{seconds:>4} s: {leased} of {nodes} nodes hold a lease, log index {log_index}");
         })
     })??;
@@ -298,7 +281,7 @@ fn measure_idle(nodes: usize) -> io::Result<bool> {
 
 fn one(plan: Plan, trace: bool, json: bool) -> io::Result<bool> {
     if trace {
-        let filter = std::env::var("OUTPOST_LOG").unwrap_or_else(|_| "info,openraft=warn,chitchat=warn".to_owned());
+        let filter = std::env::var("OUTPOST_LOG").unwrap_or_else(|_| "info,chitchat=warn".to_owned());
         tracing_subscriber::fmt()
             .with_env_filter(filter)
             .with_ansi(false)
@@ -306,7 +289,7 @@ fn one(plan: Plan, trace: bool, json: bool) -> io::Result<bool> {
             .with_writer(io::stderr)
             .init();
     }
-    let report = simulate(|data| run(&plan, data))?;
+    let report = simulate(|| run(&plan))?;
     let mut out = io::stdout().lock();
     match json {
         true => writeln!(out, "{}", serde_json::to_string(&report)?)?,
@@ -367,7 +350,7 @@ impl Totals {
         sums.longest = sums.longest.max(hops.longest);
         self.responses += report.responses;
         self.outages.by_module += report.outages.by_module;
-        self.outages.by_leader += report.outages.by_leader;
+        self.outages.by_cluster += report.outages.by_cluster;
         self.waits.max = self.waits.max.max(report.waits.max);
         self.waits.longest_ms = self.waits.longest_ms.max(report.waits.longest_ms);
         self.moves_asked += report.moves_asked;
@@ -416,10 +399,10 @@ impl fmt::Display for Totals {
             "              {made} hops between nodes, {onwards} of them forwarded again; at most {longest} per call"
         )?;
         writeln!(f, "              {} response checks", self.responses)?;
-        let Reported { by_module, by_leader } = self.outages;
+        let Reported { by_module, by_cluster } = self.outages;
         writeln!(
             f,
-            "              outages longer than a lease: {by_module} reported for the module, {by_leader} as no leader"
+            "              outages longer than a lease: {by_module} reported for the module, {by_cluster} for the whole cluster"
         )?;
         let Waits { max, longest_ms } = self.waits;
         writeln!(f, "              at most {max} queued per module and node; longest wait {longest_ms} ms")?;

@@ -7,7 +7,6 @@ use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
-    path::Path,
     rc::Rc,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -32,7 +31,7 @@ use crate::{
     shards,
     shards::RollbackStats,
     site::{Ended, NodeSample, SimNode},
-    status, store, succession,
+    status, store,
 };
 
 /// A second, in nanoseconds.
@@ -68,8 +67,6 @@ pub struct Plan {
     pub only: Vec<Fault>,
     /// Whether the only fault is a module that blocks all workers on every node.
     pub hog: bool,
-    /// Whether to simulate diskless nodes, with faults that cause their cluster to be replaced.
-    pub diskless: bool,
 }
 
 /// Statistics on calls queued for a module.
@@ -142,7 +139,6 @@ struct World {
     clients: Machine,
     orders: Rc<RefCell<ClientControl>>,
     starts: u64,
-    leaders: BTreeMap<u64, usize>,
     /// Maximum time that a call may wait for a module.
     max_call_wait: Duration,
     lease: Duration,
@@ -150,7 +146,7 @@ struct World {
 }
 
 impl World {
-    fn new(random: &mut StdRng, data: &Path) -> Self {
+    fn new(random: &mut StdRng) -> Self {
         let nodes = random.random_range(3..=5);
         let far = random.random_bool(0.3);
         let usual = Quality {
@@ -169,8 +165,6 @@ impl World {
         };
         let max_call_wait = random.random_range(1..6);
         let settings = [
-            ("cluster.seeds", SimNode::seeds(nodes)),
-            ("cluster.initial_voters", r#"["n1", "n2", "n3"]"#.to_owned()),
             ("cluster.gossip_interval", format!("{gossip_ms}ms")),
             ("cluster.phi_threshold", phi.to_string()),
             ("cluster.lease_duration", format!("{lease}s")),
@@ -179,22 +173,19 @@ impl World {
             ("cluster.max_rebalance_moves", random.random_range(0..=2).to_string()),
             ("cluster.max_call_wait", format!("{max_call_wait}s")),
             ("cluster.max_waiting_calls", MAX_WAITING.to_string()),
-            ("store.url", simulation::STORE.to_owned()),
             ("store.timeout", "1s".to_owned()),
             ("node.stop_timeout", format!("{}s", random.random_range(2..20))),
         ];
         let settings = settings.map(|(key, value)| (key.to_owned(), value));
-        let sites: Vec<SimNode> =
-            (0..nodes).map(|index| SimNode::new(index, &network, &names, data, &settings)).collect();
+        let sites: Vec<SimNode> = (0..nodes).map(|index| SimNode::new(index, &network, &names, &settings)).collect();
         let mut clients = Machine::new("clients", Ipv4Addr::new(10, 1, 0, 1).into(), &network, &names, SECOND);
         let orders = Rc::new(RefCell::new(ClientControl::default()));
         clients.start(std::future::pending::<()>);
         let random = StdRng::seed_from_u64(random.random());
         let max_call_wait = Duration::from_secs(max_call_wait);
         let lease = Duration::from_secs(lease);
-        let leaders = BTreeMap::new();
         let waits = Waits::default();
-        Self { now: 0, network, names, random, sites, clients, orders, starts: 0, leaders, max_call_wait, lease, waits }
+        Self { now: 0, network, names, random, sites, clients, orders, starts: 0, max_call_wait, lease, waits }
     }
 
     fn call(&mut self, clients: usize, pause_ms: u64, focus: &'static str) {
@@ -243,7 +234,7 @@ impl World {
             match ended {
                 Ended::Stopped => {}
                 Ended::NotStarted(why) => book::violation("node startup", format!("{}: {why}", site.name)),
-                Ended::Failed(why) => book::violation("no node failure", format!("{}: {why}", site.name)),
+                Ended::Failed(why) => book::violation("INV-33, node ended", format!("{}: {why}", site.name)),
             }
         }
         self.orders.borrow_mut().nodes = self.sites.iter().map(SimNode::ingress).collect();
@@ -258,7 +249,6 @@ impl World {
         for site in &mut self.sites {
             let stands = site.pause.is_some_and(|(until, _)| now < until);
             let Some(seen) = site.see() else { continue };
-            store::losses_reported(&site.name, seen.store_losses);
             for (all, own) in hashes.iter_mut().zip(&seen.hashes).filter(|_| !stands) {
                 all.extend(own.iter().map(|(first, last)| (*first, *last, site.index + 1)));
             }
@@ -278,12 +268,6 @@ impl World {
                     site.name, waited[0], waited[1], self.max_call_wait
                 );
                 book::violation("INV-4, wait queue", text);
-            }
-            let Some(term) = seen.leads_in else { continue };
-            let leader = self.leaders.entry(term).or_insert(site.index);
-            if *leader != site.index {
-                let text = format!("n{} and n{} are both leaders in term {term}", *leader + 1, site.index + 1);
-                book::violation("one leader per term", text);
             }
         }
         book::settle();
@@ -382,11 +366,11 @@ fn exclusive(placement: &Placement) -> impl Iterator<Item = (&String, &Assignmen
     placement.records.iter().filter(|(_, record)| record.kind == "exclusive")
 }
 
-/// Runs a plan on the current thread, storing node data under `data`.
+/// Runs a plan on the current thread.
 ///
 /// This should be called on a fresh thread, because existing thread-local state would affect the run.
 #[must_use]
-pub fn run(plan: &Plan, data: &Path) -> Report {
+pub fn run(plan: &Plan) -> Report {
     interpose::seed(plan.seed ^ 0x6f75_7470_6f73_7421);
     interpose::set_now(SECOND);
     std::panic::set_hook(Box::new(|panic| {
@@ -394,14 +378,11 @@ pub fn run(plan: &Plan, data: &Path) -> Report {
         PANIC.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(panic.to_string());
     }));
     simulation::break_rule(plan.broken);
-    if plan.diskless {
-        return succession::run(plan, data);
-    }
     indexes::configure(plan.broken);
     reply_checks::configure(plan.broken);
     simulation::watch(ProbeHooks { calls: book::hops, responses: book::passes });
     let mut random = StdRng::seed_from_u64(plan.seed);
-    let mut world = World::new(&mut random, data);
+    let mut world = World::new(&mut random);
     for site in world.sites.iter_mut() {
         site.machine.splits = plan.hog;
     }

@@ -111,7 +111,7 @@ impl Drop for Writer<'_> {
     }
 }
 
-struct Shard(Context);
+pub(crate) struct Shard(pub(crate) Context);
 
 impl Shard {
     async fn push(&self, list: &mut Entity<List>, entry: KeyedEntry) -> Result<Listed, Status> {
@@ -142,7 +142,7 @@ impl Shard {
             book::violation("INV-2, duplicate effect", format!("{id} took effect twice in `{shard}`"));
         }
         if let (None, Some(board)) = (list.idempotency_key(), turn()) {
-            book::executed(&id, board.name(), 0);
+            book::executed(&id, board.name());
         }
         list.push(id);
         Ok(Listed { ids: list.to_vec(), shard, epoch })
@@ -277,9 +277,11 @@ fn responded(
     Listed { ids, shard, epoch }: &Listed,
     earlier: &[(String, u64)],
 ) {
-    // In-memory state may be lost in a failover.
+    // In-memory state may be lost in a failover, or if the store loses an assignment.
     let kept_since = book::truth(shard).filter(|_| module == TALLY).map_or(0, |record| record.fence);
-    if let Some((lost, at)) = earlier.iter().find(|(id, at)| *at >= kept_since && !ids.contains(id) && !is_lost(id)) {
+    let is_kept =
+        |epoch| epoch >= kept_since && (module == VAULT || !book::lists(|lists| lists.is_rewound(TALLY, epoch)));
+    if let Some((lost, at)) = earlier.iter().find(|(id, at)| is_kept(*at) && !ids.contains(id) && !is_lost(id)) {
         book::violation(
             "INV-3, lost update",
             format!("{lost} was acknowledged at epoch {at}, but is missing from `{shard}` at epoch {epoch}"),
@@ -385,7 +387,7 @@ pub struct RollbackStats {
     pub lost_changes: u64,
     /// Number of delivered events that were put back into the outbox.
     pub lost_deliveries: u64,
-    /// Number of losses that were reported to the cluster.
+    /// Number of certain or possible losses that were reported to the cluster.
     pub reports: u64,
 }
 

@@ -1,27 +1,32 @@
-//! A simulated node across restarts, including its machine, its data directory and its current process.
+//! A simulated node across restarts, including its machine and its current process.
 
 use std::{
     cell::RefCell,
     fmt,
     net::{IpAddr, Ipv4Addr, SocketAddr},
-    path::{Path, PathBuf},
     rc::Rc,
     time::Duration,
 };
 
-use outpost::{App, ConfigSources, NodeFailure, simulation::NodeInspector};
+use outpost::{
+    App, ConfigSources,
+    simulation::{self, NodeInspector},
+};
 use outpost_proto::admin::v1::{
     AbortMoveRequest, ApplyRequest, Document, MoveRequest, SplitRequest, admin_client::AdminClient,
 };
 use tokio::sync::Notify;
 
 use crate::{
-    app, book,
+    app,
+    availability::{Availability, ReplicaSample},
+    book,
     chaos::OperatorRequest,
     clients,
     machine::{Machine, Names},
     network::{MS, NetworkHandle},
-    shards,
+    replicas::REPLICATED,
+    shards, store,
 };
 
 /// The ingress port.
@@ -56,14 +61,10 @@ pub struct NodeSample {
     pub hashes: [Vec<(u16, u16)>; 2],
     /// Whether each service would admit a call.
     pub admits: [bool; app::SERVICES.len()],
-    /// Current Raft term, if the node is the leader.
-    pub leads_in: Option<u64>,
     /// Largest number of calls queued for a single module.
     pub waiting: usize,
     /// Longest wait among ordinary queued calls, and among calls waiting for a local module to start.
     pub waited: [Duration; 2],
-    /// Number of reports in the placement log that the store has lost commits.
-    pub store_losses: u64,
 }
 
 #[derive(Debug, Default)]
@@ -87,20 +88,18 @@ pub struct SimNode {
     pub stops: bool,
     /// Whether the node will restart with a different address.
     pub changes_address: bool,
-    /// Whether the data directory will be wiped on restart.
-    pub loses_data: bool,
-    /// Whether the node has no data directory.
-    pub is_diskless: bool,
-    /// Builds the application from the path of the data directory.
-    pub app: fn(&Path) -> App,
+    /// Builds the application.
+    pub app: fn() -> App,
     /// End time and kind of the current pause, if any.
     pub pause: Option<(u64, PauseKind)>,
     running: Rc<Running>,
-    data_dir: PathBuf,
     address_changes: u8,
     settings: Vec<(String, String)>,
     /// Index of the latest log entry that has been recorded.
     seen: u64,
+    /// Whether that entry leaves the node a host of each replicated module.
+    is_host: [bool; REPLICATED.len()],
+    availability: Availability,
 }
 
 impl fmt::Debug for SimNode {
@@ -117,32 +116,25 @@ fn address(index: usize, subnet: u8) -> IpAddr {
 impl SimNode {
     /// Creates the node with the given `index`, using the settings shared by all nodes.
     #[must_use]
-    pub fn new(
-        index: usize,
-        network: &NetworkHandle,
-        names: &Names,
-        data: &Path,
-        settings: &[(String, String)],
-    ) -> Self {
+    pub fn new(index: usize, network: &NetworkHandle, names: &Names, settings: &[(String, String)]) -> Self {
         let name = format!("n{}", index + 1);
         // Give each machine a different uptime.
         let clock = (1 + rand::random_range(0..1_000_000_u64)) * MS;
         Self {
             machine: Machine::new(&name, address(index, 0), network, names, clock),
-            data_dir: data.join(&name),
             name,
             index,
             restart_at: Some(0),
             stops: false,
             changes_address: false,
-            loses_data: false,
-            is_diskless: false,
             app: app::app,
             pause: None,
             running: Rc::default(),
             address_changes: 0,
             settings: settings.to_vec(),
             seen: 0,
+            is_host: Default::default(),
+            availability: Availability::default(),
         }
     }
 
@@ -165,11 +157,6 @@ impl SimNode {
         }
         self.restart_at = None;
         self.stops = false;
-        if std::mem::take(&mut self.loses_data)
-            && let Err(error) = std::fs::remove_dir_all(&self.data_dir)
-        {
-            tracing::warn!("failed to wipe the data directory of {}: {error}", self.name);
-        }
         if std::mem::take(&mut self.changes_address) {
             network.switch_off(self.ip());
             self.address_changes = self.address_changes.wrapping_add(1);
@@ -181,10 +168,11 @@ impl SimNode {
         network.switch_on(self.ip());
         self.running = Rc::default();
         self.seen = 0;
+        self.availability = Availability::default();
         book::begins(&self.name);
         let running = Rc::clone(&self.running);
         let sources = self.sources();
-        let app = (self.app)(&self.data_dir);
+        let app = (self.app)();
         self.machine.start(move || async move {
             let node = match app.start(&sources).await {
                 Ok(node) => node,
@@ -199,7 +187,7 @@ impl SimNode {
                 () = running.stop.notified() => None,
             };
             match failure {
-                None | Some(NodeFailure::Takeover) => {
+                None => {
                     node.stop().await;
                     running.observer.take();
                     running.ended.replace(Some(Ended::Stopped));
@@ -215,27 +203,17 @@ impl SimNode {
 
     fn sources(&self) -> ConfigSources {
         let ip = self.ip();
-        let mut sources = ConfigSources::default()
+        let sources = ConfigSources::default()
             .set("node.name", &self.name)
+            // A node that is cut off from the store would otherwise give up and exit.
+            .set("node.start_timeout", "10m")
+            .set("store.url", simulation::STORE)
             .set("ingress.listen", &format!("{ip}:{INGRESS}"))
             .set("ingress.allow_plaintext", "true")
             .set("admin.listen", &format!("127.0.0.1:{ADMIN}"))
             .set("cluster.listen", &format!("{ip}:{CLUSTER}"))
             .set("cluster.allow_plaintext", "true");
-        if !self.is_diskless {
-            sources = sources.set("node.data_dir", &self.data_dir.display().to_string());
-        } else if self.index.is_multiple_of(2) {
-            // Some platforms give each process a new name, and others reuse the name of a restarted container.
-            sources = sources.set("node.name", &format!("{}-{:04x}", self.name, rand::random::<u16>()));
-        }
         self.settings.iter().fold(sources, |sources, (key, value)| sources.set(key, value))
-    }
-
-    /// Returns the `cluster.seeds` value for a cluster of the given size.
-    #[must_use]
-    pub fn seeds(nodes: usize) -> String {
-        let seeds: Vec<String> = (1..=nodes).map(|index| format!("\"n{index}:{CLUSTER}\"")).collect();
-        format!("[{}]", seeds.join(", "))
     }
 
     /// Returns `true` if the process is running and has joined the cluster.
@@ -272,7 +250,7 @@ impl SimNode {
     /// Kills the process immediately.
     pub fn kill(&mut self) {
         self.pause = None;
-        // The inspector keeps the process's files open, so it must be dropped too.
+        // The inspector keeps parts of the process alive, so it must be dropped too.
         let observer = self.running.observer.take();
         self.machine.look(|| drop(observer));
         self.machine.end();
@@ -298,17 +276,14 @@ impl SimNode {
         service.is_some_and(|(_, service)| self.look(|seen| seen.admits(service)) == Some(true))
     }
 
-    /// Samples the node's state and records any placement changes it has applied since the last sample.
+    /// Samples the node's state, records any placement changes it has applied since the last sample, and checks INV-33.
     pub fn see(&mut self) -> Option<NodeSample> {
-        let before = self.seen;
-        let (seen, news) = self.look(|observer| {
-            let news = (observer.index() != before).then(|| observer.placement());
+        self.record_placement();
+        self.check_replicas();
+        self.look(|observer| {
             let admits = app::SERVICES.map(|service| observer.admits(service));
-            let leads_in = observer.is_leader().then(|| observer.term());
             let hashes = shards::SERVICES.map(|service| observer.admitted_hashes(service));
-            let store_losses = observer.store_losses();
-            let mut seen =
-                NodeSample { hashes, admits, leads_in, waiting: 0, waited: [Duration::ZERO; 2], store_losses };
+            let mut seen = NodeSample { hashes, admits, waiting: 0, waited: [Duration::ZERO; 2] };
             for waits in app::SERVICES.map(|service| observer.waits(service)) {
                 seen.waiting = seen.waiting.max(waits.len());
                 for (waited, starts) in waits {
@@ -316,17 +291,38 @@ impl SimNode {
                     *longest = waited.max(*longest);
                 }
             }
-            (seen, news)
-        })?;
-        if let Some(placement) = news {
-            if placement.index < before {
-                let text = format!("{} went from index {before} back to {}", self.name, placement.index);
-                book::violation("one log", text);
-            }
-            self.seen = placement.index;
-            book::applied(&self.name, &placement);
+            seen
+        })
+    }
+
+    fn record_placement(&mut self) {
+        let before = self.seen;
+        let news =
+            self.look(|it| (it.index() != before).then(|| (it.placement(), it.incarnation(), it.store_losses())));
+        let Some((placement, (_, generation), losses)) = news.flatten() else { return };
+        if placement.index < before && !book::is_lost(before) {
+            book::violation("one log", format!("{} went from index {before} back to {}", self.name, placement.index));
         }
-        Some(seen)
+        self.seen = placement.index;
+        self.is_host =
+            REPLICATED.map(|(module, _)| placement.records.get(module).is_some_and(|it| it.hosts.contains(&self.name)));
+        book::started(&self.name, generation);
+        book::applied(&self.name, &placement);
+        if !book::is_lost(placement.index) {
+            store::losses_reported(&self.name, losses);
+        }
+    }
+
+    fn check_replicas(&mut self) {
+        if self.pause.is_some() || !self.machine.reaches_store() || book::is_lost(self.seen) {
+            self.availability.note_out_of_touch();
+        }
+        if self.pause.is_some() || self.stops {
+            return;
+        }
+        let Some(admits) = self.look(|seen| REPLICATED.map(|(_, service)| seen.admits(service))) else { return };
+        let samples = std::array::from_fn(|at| ReplicaSample { is_host: self.is_host[at], admits: admits[at] });
+        self.availability.check(&self.name, samples);
     }
 
     /// Applies a placement document through this node's admin API.

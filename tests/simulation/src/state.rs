@@ -151,7 +151,7 @@ impl<const TRACKS: bool> ListService<TRACKS> {
             entries.len() as u64
         };
         let node = me();
-        book::appended(&id, self.name, epoch, &node, 0);
+        book::appended(&id, self.name, epoch, &node);
         if after > 0 {
             sleep(Duration::from_millis(after.into())).await;
         }
@@ -216,7 +216,7 @@ impl ledger_server::Ledger for LedgerService {
         sleep(Duration::from_millis(work_ms.into())).await;
         let place = store_request(cluster, epoch, Some(id.clone())).await;
         let place = place.map_err(|fenced| Status::aborted(fenced.to_string()))?;
-        Ok(Response::new(Appended { id, node: me(), generation: 0, epoch, place }))
+        Ok(Response::new(Appended { id, node: me(), epoch, place }))
     }
 }
 
@@ -313,6 +313,8 @@ pub struct Lists {
     left: BTreeMap<(String, u64), Vec<String>>,
     /// Ownership information, by module and epoch.
     owned: BTreeMap<(String, u64), Owned>,
+    /// The highest epoch of each module whose in-memory state may have been lost in a rollback of the store.
+    rewound: BTreeMap<String, u64>,
     now_ms: u64,
     /// Node that most recently finished reading each module's state, and the time at which it did.
     read: BTreeMap<&'static str, (String, u64)>,
@@ -349,6 +351,18 @@ impl Lists {
         let taken_over = record.epoch == record.fence;
         let owned = || Owned { owner: owner.clone(), since, taken_over };
         self.owned.entry((module.to_owned(), record.epoch)).or_insert_with(owned);
+    }
+
+    /// Records that the store has lost an assignment of `module`, whose epochs had not gone beyond `epoch`.
+    pub fn rewind(&mut self, module: &str, epoch: u64) {
+        let known = self.rewound.entry(module.to_owned()).or_default();
+        *known = epoch.max(*known);
+    }
+
+    /// Returns `true` if the in-memory state of `module` at `epoch` may have been lost in a rollback of the store.
+    #[must_use]
+    pub fn is_rewound(&self, module: &str, epoch: u64) -> bool {
+        module != LEDGER && self.rewound.get(module).is_some_and(|last| epoch <= *last)
     }
 
     /// Returns `true` if the state at epoch `after` may have been lost by epoch `until`, due to a failover to a node
@@ -418,6 +432,10 @@ impl Lists {
         let Opened { module, epoch, entries } = opened;
         let earlier = self.left.range((module.to_string(), 0)..(module.to_string(), *epoch));
         let before = earlier.last().map(|((_, epoch), _)| *epoch);
+        if before.is_some_and(|before| self.is_rewound(module, before)) {
+            // The owner continues with whatever it has, which can be any earlier state.
+            return;
+        }
         let carried = before.is_some_and(|before| !self.lost(module, before, *epoch));
         let count = entries.len();
         let sealed = self.sealed.get(module).is_some_and(|sealed| sealed.contains(entries));
@@ -441,7 +459,8 @@ impl Lists {
     fn acknowledged(&mut self, module: &str, before: u64, epoch: u64, entries: &[String]) {
         let there: BTreeSet<&String> = entries.iter().collect();
         let missing = self.responses.iter().find(|(id, (of, response))| {
-            *of == module && response.0 <= before && !self.lost(module, response.0, epoch) && !there.contains(id)
+            let is_expected = *of == module && response.0 <= before && !self.is_rewound(module, response.0);
+            is_expected && !self.lost(module, response.0, epoch) && !there.contains(id)
         });
         if let Some((id, (_, response))) = missing {
             let text = format!("{id} was acknowledged by `{module}` as {response:?}, but is missing at epoch {epoch}");

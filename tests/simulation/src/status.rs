@@ -1,6 +1,6 @@
 //! Checks INV-17: if a node's calls to a module keep failing for longer than the lease duration, `status` on that node
-//! must report a problem for the module. Each key of a sharded module is checked separately, so that a healthy shard
-//! cannot mask a failing one.
+//! must report a problem for the module, or for all exclusive modules. Each key of a sharded module is checked
+//! separately, so that a healthy shard cannot mask a failing one.
 
 use std::{cell::RefCell, collections::BTreeMap, net::SocketAddr, time::Duration};
 
@@ -40,8 +40,8 @@ pub struct Target {
 pub struct Reported {
     /// Outages reported by a problem that mentions the module.
     pub by_module: u64,
-    /// Outages explained only by the absence of a leader.
-    pub by_leader: u64,
+    /// Outages explained only by a problem that affects all exclusive modules.
+    pub by_cluster: u64,
 }
 
 /// The calls to one target that have failed since the last success.
@@ -117,10 +117,9 @@ pub fn check(running: &[SocketAddr], lease: Duration, mut status: impl FnMut(Soc
             if problems.iter().any(|problem| names(problem, module)) {
                 outage.is_reported = true;
                 reported.by_module += 1;
-            } else if problems.iter().any(|problem| lacks_leader(problem)) {
-                // Without a leader, no node has a lease.
+            } else if problems.iter().any(|problem| affects_all(problem)) {
                 outage.is_reported = true;
-                reported.by_leader += 1;
+                reported.by_cluster += 1;
             } else if owed_ms >= REPORT_MS {
                 let Outage { first_ms, failures, error, .. } = outage;
                 let text = format!(
@@ -147,7 +146,8 @@ fn names(problem: &str, module: &str) -> bool {
     named.any(|name| name == module || (module == DESK && name == REGISTER))
 }
 
-/// Returns `true` for the messages produced by `no_leader` in `node/crates/server/src/admin/render.rs`.
-fn lacks_leader(problem: &str) -> bool {
-    problem.starts_with("the cluster has no leader") || problem.contains("has not found the leader yet")
+/// Returns `true` for the messages produced by `add_store` in `node/crates/server/src/admin/causes.rs`.
+fn affects_all(problem: &str) -> bool {
+    let causes = ["the store at simulated: is unreachable", "the database has restarted", "it cannot reach the leader"];
+    causes.iter().any(|cause| problem.contains(cause))
 }

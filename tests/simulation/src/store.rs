@@ -1,9 +1,13 @@
 //! Store failovers and rollbacks, and the checks on how the cluster reports lost commits (INV-11).
 //!
-//! The cluster must not report a loss unless the store was rolled back. It must report one if a rollback discarded a
-//! confirmed change and the process that made the change is still running. [`shards`] checks the remaining data.
+//! Unless the store was rolled back, the cluster may only report one possible loss for each failover. It must report a loss
+//! if a rollback discarded a confirmed change and the process that made the change is still running. [`shards`] checks
+//! the remaining data.
+//!
+//! A rollback that changes the instance also takes back the placement log and the leases. One that keeps the instance
+//! leaves them alone, because a node that has missed the lost entries couldn't notice it, and INV-1 would not hold.
 
-use std::{cell::RefCell, collections::BTreeMap};
+use std::{cell::RefCell, collections::BTreeSet};
 
 use outpost::simulation::{self, StoreSnapshot};
 use rand::{RngExt as _, rngs::StdRng};
@@ -21,8 +25,11 @@ const CONFIRMATION_TIME: u64 = 5 * MS;
 #[derive(Debug, Default)]
 struct StoreHistory {
     stats: RollbackStats,
-    /// Processes that have lost a confirmed change, each with the number of reports at the time of the loss.
-    witnesses: BTreeMap<(String, u64), u64>,
+    failovers: u64,
+    /// Number of loss reports that are in the log. Unlike the statistics, it decreases if the log loses a report.
+    logged_reports: u64,
+    /// Processes that have lost a confirmed change since the last report.
+    witnesses: BTreeSet<(String, u64)>,
     /// Number of reports at the time of the last rollback, unless the instance has changed since.
     reports_at_restore: Option<u64>,
 }
@@ -46,7 +53,8 @@ pub struct Rollback {
     deadline: u64,
     /// Number of outbox entries in the previous millisecond.
     outbox_len: i64,
-    snapshot: Option<StoreSnapshot>,
+    /// The snapshot, and the number of loss reports in its log.
+    snapshot: Option<(StoreSnapshot, u64)>,
 }
 
 impl Rollback {
@@ -70,7 +78,7 @@ impl Rollback {
         if self.snapshot.is_none() {
             if self.outbox_len > previous_len || now >= self.deadline {
                 tracing::warn!("took a snapshot of the store with {} outbox entries", self.outbox_len);
-                self.snapshot = Some(StoreSnapshot::take());
+                self.snapshot = Some((StoreSnapshot::take(), HISTORY.with_borrow(|history| history.logged_reports)));
                 self.deadline = now + self.max_lag;
             }
             return false;
@@ -81,45 +89,56 @@ impl Rollback {
         if now < self.deadline {
             return false;
         }
-        if let Some(snapshot) = self.snapshot.take() {
-            roll_back(snapshot, self.is_failover);
+        if let Some((snapshot, logged_reports)) = self.snapshot.take() {
+            roll_back(snapshot, logged_reports, self.is_failover);
         }
         true
     }
 }
 
-fn roll_back(snapshot: StoreSnapshot, is_failover: bool) {
+fn roll_back(snapshot: StoreSnapshot, logged_reports: u64, is_failover: bool) {
     let lists = shards::stored_lists();
-    let witnesses = snapshot.restore();
+    let last_index = simulation::last_log_index();
+    let witnesses = if is_failover { snapshot.restore_in_new_instance() } else { snapshot.restore_data() };
+    let lost_entries = simulation::last_log_index() + 1..=last_index;
+    tracing::warn!(is_failover, ?lost_entries, "rolled back the store, discarding confirmed changes of {witnesses:?}");
+    book::entries_lost(lost_entries);
     reply_checks::rolled_back();
-    tracing::warn!("rolled back the store, discarding confirmed changes of {witnesses:?}");
     HISTORY.with_borrow_mut(|history| {
-        let reports = history.stats.reports;
         history.stats.count += 1;
-        history.reports_at_restore = Some(reports);
-        for witness in witnesses {
-            history.witnesses.insert(witness, reports);
+        history.reports_at_restore = (!is_failover).then_some(history.stats.reports);
+        if is_failover {
+            history.logged_reports = logged_reports;
         }
+        history.witnesses.extend(witnesses);
         shards::rolled_back(&lists, is_failover, &mut history.stats);
     });
-    if is_failover {
-        fail_over();
-    }
 }
 
 /// Switches to a new instance of the store without losing any commits.
 pub fn fail_over() {
     tracing::warn!("the store failed over to a new instance");
     simulation::fail_over_store();
-    HISTORY.with_borrow_mut(|history| history.reports_at_restore = None);
+    HISTORY.with_borrow_mut(|history| {
+        history.failovers += 1;
+        history.reports_at_restore = None;
+    });
 }
 
 /// Records the number of loss reports in a node's placement log, and checks that there was a reason for them.
 pub fn losses_reported(node: &str, reports: u64) {
     HISTORY.with_borrow_mut(|history| {
-        history.stats.reports = history.stats.reports.max(reports);
-        if reports > 0 && history.stats.count == 0 {
-            let text = format!("{node} has recorded a loss of commits, but the store was never rolled back");
+        if reports <= history.logged_reports {
+            return;
+        }
+        history.stats.reports += reports - history.logged_reports;
+        history.logged_reports = reports;
+        history.witnesses.clear();
+        if reports > history.failovers && history.stats.count == 0 {
+            let text = format!(
+                "{node} has recorded {reports} losses of commits after {} failovers, but the store was never rolled back",
+                history.failovers
+            );
             book::violation("INV-11, false loss", text);
         }
     });
@@ -137,7 +156,7 @@ pub fn is_rollback_unnoticed() -> bool {
 pub fn last_check(running: &[(String, u64)]) {
     HISTORY.with_borrow(|history| {
         for process in running {
-            if history.witnesses.get(process) == Some(&history.stats.reports) {
+            if history.witnesses.contains(process) {
                 let text = format!("the store discarded a confirmed change of {process:?}, but no loss was reported");
                 book::violation("INV-11, silent loss", text);
             }

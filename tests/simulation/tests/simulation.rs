@@ -64,9 +64,11 @@ fn invariants_hold_under_store_faults() {
     }
 }
 
+/// The default mix rarely leaves a single node running for long.
 #[test]
-fn diskless_clusters_are_replaced_safely() {
-    let output = simulate(&["run", "--diskless", "--seeds", "8"]);
+fn invariants_hold_when_most_nodes_are_lost() {
+    let output =
+        simulate(&["run", "--seeds", "4", "--only", "kill-many", "--only", "stranded", "--only", "store-outage"]);
     assert!(output.status.success(), "{}", text(&output));
 }
 
@@ -126,9 +128,8 @@ fn simulation_detects_each_broken_rule() {
         ("two-holders", FEW, ["INV-22, two holders"; 2]),
         ("lost-reply", FEW, ["INV-25, lost reply"; 2]),
         ("late-effect", FEW, ["INV-26, late effect"; 2]),
-        ("no-store-lease --diskless", SEEDS, ["INV-28, stale state"; 2]),
-        // This scenario reports every response that a later one contradicts as stale state.
-        ("open-output-gate --diskless", SEEDS, ["INV-28, stale state"; 2]),
+        ("leased-replicas", FEW, ["INV-33, closed replica"; 2]),
+        ("open-output-gate", SEEDS, ["INV-3, lost update"; 2]),
     ];
     for (broken, seeds, noticed) in rules {
         let options: Vec<&str> = broken.split(' ').collect();

@@ -10,7 +10,8 @@
 //! - `sagas` or `previous-sagas`: orders that are sagas, with or without their last step
 //! - `job`: a module on every node with a job that logs forever
 //! - `counter`: durable counters in four shards
-//! - `mixed`: the durable counters, an in-memory `store` module and a short job
+//! - `mixed`: the durable counters, an in-memory `store` module, a module on every node, a short job, and an exclusive
+//!   module whose factory fails if `TEST_BROKEN` is set
 //! - `whole`, `precopied` or a database address: the `store` module with that kind of state. If
 //!   `TEST_SHARDED` is set, a `whole` store is registered as sharded.
 
@@ -21,6 +22,7 @@ use outpost_tests::{
     ScriptedService, app, database, fleet,
     keyed::counter,
     store::{PreCopied, Whole, durable, shards, store},
+    v1::everywhere_server::EverywhereServer,
 };
 
 fn main() -> ExitCode {
@@ -62,7 +64,14 @@ fn mixed(process: &str) -> App {
         });
         Ok::<_, BoxError>(())
     };
+    let everywhere = async || Ok::<_, BoxError>(EverywhereServer::new(ScriptedService::default()));
+    let mailer = async || match std::env::var_os("TEST_BROKEN") {
+        Some(_) => Err(BoxError::from("wrong password")),
+        None => Ok(()),
+    };
     App::new("store", "1.0.0")
+        .add(Module::new("everywhere", everywhere).public().on_every_node())
+        .add(Module::worker("mailer", mailer).stateless())
         .add(counter(&Arc::default(), |it| it).state(StateClass::Durable).sharded(Shards::new(4)))
         .add(store::<PreCopied>(process))
         .add(Module::worker("office", office).on_every_node())

@@ -18,10 +18,10 @@ function slowest({ slowest, modules }) {
   return h("section", { class: "card", id: "slowest" }, h("h2", {}, title), slowest?.explanation.map((text) => h("p", {}, text)));
 }
 
-function node({ name, state: word, role, cordoned, version, modules, cpu, sockets }) {
+function node({ name, state: word, is_leader, cordoned, version, modules, cpu, sockets }) {
   const load = cpu != null && [h("meter", { value: cpu, high: 0.7, "aria-label": "CPU" }), ` ${Math.round(cpu * 100)} % CPU`];
   const title = [h("strong", {}, name), " ", state(word), cordoned && [" ", state("cordoned")]];
-  return h("div", { class: "card" }, title, quiet(`${role}, ${count(modules, "module")}, version ${version}`), load, sockets != null && quiet(count(sockets, "open socket")));
+  return h("div", { class: "card" }, title, quiet(`${is_leader ? "leader, " : ""}${count(modules, "module")}, version ${version}`), load, sockets != null && quiet(count(sockets, "open socket")));
 }
 
 function jobs(all) {

@@ -1,7 +1,8 @@
-# Two pools, one of which runs on GPU nodes.
+# Two pools, one of which runs on GPU nodes, and an existing service account.
 image: {repository: registry.example.org/shop, tag: 1.0.0}
 ingress: {plaintext: true}
 extraArgs: [--set=log.format=json]
+serviceAccount: {name: shop-nodes}
 pools:
   thumb-nails: {}
   embeddings:

@@ -34,7 +34,7 @@ groups:
           summary: Node has not joined the cluster.
           description: >-
             Node {{ $labels.instance }} has not joined the cluster after 10 minutes and is not serving traffic. It may
-            be unable to discover its peers, or the cluster may have lost quorum. Check the node logs.
+            be unable to reach the database or its peers. Check the node logs.
       - alert: OutpostNoLeader
         expr: max by (job, namespace) (outpost_placement_has_leader) == 0
         for: 1m
@@ -42,9 +42,8 @@ groups:
         annotations:
           summary: Cluster has no leader.
           description: >-
-            No node has seen a placement log leader for more than 1 minute, which usually means that a majority of
-            voters are down. Modules cannot be moved, and exclusive modules stop serving when their leases expire. See
-            docs/cluster.md for how to restore quorum.
+            No node has seen a leader for more than 1 minute, which usually means that the database is unreachable.
+            Exclusive modules and cron jobs are paused until it is back. Run `outpost status` to see the error.
       - alert: OutpostLeaseLost
         expr: outpost_lease_held == 0
         for: 1m
@@ -53,17 +52,8 @@ groups:
           summary: Node has lost its lease.
           description: >-
             Node {{ $labels.instance }} has not held a valid lease for more than 1 minute and is not serving exclusive
-            modules. It may be unable to reach the leader, or its clock or threads may have stalled. Check the node logs
-            and network connectivity.
-      - alert: OutpostVoterUnreachable
-        expr: max by (job, namespace) (outpost_placement_voters{state="unreachable"}) > 0
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: One or more voters are unreachable.
-          description: >-
-            {{ $value }} voter(s) have been unreachable for more than 10 minutes. The cluster may lose quorum if another
-            voter fails. Run `outpost cluster voters` to list the affected nodes.
+            modules. It may be unable to reach the database or the leader, or its clock or threads may have stalled.
+            Check the node logs and network connectivity.
       - alert: OutpostModuleFailed
         expr: max by (job, namespace, instance, module) (outpost_module_instance{state="failed"}) == 1
         for: 5m

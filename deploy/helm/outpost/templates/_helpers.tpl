@@ -32,26 +32,9 @@ Usage: include "outpost.isEnabled" (list VALUE AUTOMATIC_VALUE)
 {{- end -}}
 {{- end -}}
 
-{{- define "outpost.watchesEndpoints" -}}
-{{- if and .Values.persistence.enabled (eq .Values.persistence.discovery "endpointslices") -}}yes{{- end -}}
-{{- end -}}
-
-{{- define "outpost.usesKubernetesApi" -}}
-{{- if or .Values.pools (include "outpost.watchesEndpoints" .) -}}yes{{- end -}}
-{{- end -}}
-
-{{/* Default seed address, which points to the release's headless Service. */}}
-{{- define "outpost.seed" -}}
-{{- if include "outpost.watchesEndpoints" . -}}
-{{- printf "kubernetes://%s-nodes.%s:7002" (include "outpost.fullname" .) .Release.Namespace -}}
-{{- else -}}
-{{- printf "%s-nodes.%s.svc:7002" (include "outpost.fullname" .) .Release.Namespace -}}
-{{- end -}}
-{{- end -}}
-
 {{- define "outpost.createsServiceAccount" -}}
 {{- with .Values.serviceAccount -}}
-{{- $isNeeded := and (not .name) (or .annotations (include "outpost.usesKubernetesApi" $)) -}}
+{{- $isNeeded := and (not .name) (or .annotations $.Values.pools) -}}
 {{- include "outpost.isEnabled" (list .create $isNeeded) -}}
 {{- end -}}
 {{- end -}}
@@ -207,29 +190,6 @@ Usage: include "outpost.findPolicyClient" (list POLICY KINDS)
 {{- end -}}
 {{- end -}}
 {{- with $found -}}{{ index . 0 }}{{- end -}}
-{{- end -}}
-
-{{/*
-Binds the Role FULLNAME-SUFFIX to the nodes' service account.
-Usage: include "outpost.roleBinding" (list $ SUFFIX)
-*/}}
-{{- define "outpost.roleBinding" -}}
-{{- $root := index . 0 -}}
-{{- $role := index . 1 -}}
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata:
-  name: {{ include "outpost.fullname" $root }}-{{ $role }}
-  labels:
-    {{- include "outpost.labels" $root | nindent 4 }}
-roleRef:
-  apiGroup: rbac.authorization.k8s.io
-  kind: Role
-  name: {{ include "outpost.fullname" $root }}-{{ $role }}
-subjects:
-  - kind: ServiceAccount
-    name: {{ include "outpost.serviceAccountName" $root }}
-    namespace: {{ $root.Release.Namespace }}
 {{- end -}}
 
 {{/* Service port for HTTP/1.1 traffic. This is 80, unless the main Service port is already 80. */}}

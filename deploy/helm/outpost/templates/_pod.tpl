@@ -9,13 +9,12 @@ Usage: include "outpost.podTemplate" (list $ MODULE)
 {{- $values := $root.Values -}}
 {{- /* A pool's values take precedence over the top-level ones. */ -}}
 {{- $overrides := get $values.pools $module | default dict -}}
-{{- /* The leader scales the pools. Without volumes, that can be a pool node if no other nodes are running. */ -}}
-{{- $scalesPools := and (not (empty $values.pools)) (or (empty $module) (not $values.persistence.enabled)) -}}
+{{- /* The leader scales the pools, and any node can be the leader. */ -}}
+{{- $scalesPools := not (empty $values.pools) -}}
 {{- $fullname := include "outpost.fullname" $root -}}
 {{- $wildcard := include "outpost.wildcardAddress" $root -}}
 {{- $csi := eq $values.trust.mode "csi" -}}
 {{- $jwtEnabled := include "outpost.jwtEnabled" $root -}}
-{{- $hasDataDir := and (empty $module) $values.persistence.enabled -}}
 metadata:
   labels:
     {{- include "outpost.selectorLabels" $root | nindent 4 }}
@@ -39,7 +38,7 @@ metadata:
     {{- end }}
 spec:
   serviceAccountName: {{ include "outpost.serviceAccountName" $root }}
-  automountServiceAccountToken: {{ or $scalesPools (not (empty (include "outpost.watchesEndpoints" $root))) }}
+  automountServiceAccountToken: {{ $scalesPools }}
   # Service link variables can start with OUTPOST_, which is also the prefix for node settings.
   enableServiceLinks: false
   terminationGracePeriodSeconds: {{ add (int $values.stopTimeoutSeconds) (int $values.preStopSleepSeconds) 15 }}
@@ -100,10 +99,6 @@ spec:
         {{- end }}
         - name: OUTPOST_NODE__NAME
           value: $(POD_NAME)
-        {{- if $hasDataDir }}
-        - name: OUTPOST_NODE__DATA_DIR
-          value: /var/lib/outpost
-        {{- end }}
         - name: OUTPOST_NODE__STOP_TIMEOUT
           value: {{ printf "%ds" (int $values.stopTimeoutSeconds) }}
         - name: OUTPOST_CLUSTER__NAME
@@ -117,18 +112,6 @@ spec:
           value: {{ printf "%s:7002" $wildcard | quote }}
         - name: OUTPOST_CLUSTER__ADVERTISE
           value: {{ ternary "[$(POD_IP)]:7002" "$(POD_IP):7002" (eq $values.cluster.ipFamily "IPv6") | quote }}
-        {{- if $values.persistence.enabled }}
-        - name: OUTPOST_CLUSTER__SEEDS
-          value: {{ default (list (include "outpost.seed" $root)) $values.persistence.seeds | toJson | squote }}
-        {{- end }}
-        {{- if $hasDataDir }}
-        {{- $voters := list }}
-        {{- range $i := until (int $values.persistence.initialVoters) }}
-        {{- $voters = append $voters (printf "%s-%d" $fullname $i) }}
-        {{- end }}
-        - name: OUTPOST_CLUSTER__INITIAL_VOTERS
-          value: {{ $voters | toJson | squote }}
-        {{- end }}
         - name: OUTPOST_INGRESS__LISTEN
           value: {{ printf "%s:7000" $wildcard | quote }}
         {{- if $values.ingress.tls.secretName }}
@@ -200,13 +183,11 @@ spec:
         - name: OUTPOST_TRUST__CA
           value: /etc/outpost/trust/ca.crt
         {{- end }}
-        {{- if not $values.persistence.enabled }}
         - name: OUTPOST_STORE__URL
           valueFrom:
             secretKeyRef:
               name: {{ default (include "outpost.secretName" $root) $values.store.secretName | quote }}
               key: {{ $values.store.key | quote }}
-        {{- end }}
         {{- if $values.store.ca.secretName }}
         - name: OUTPOST_STORE__CA_FILE
           value: /etc/outpost/store/ca.crt
@@ -268,10 +249,6 @@ spec:
         - name: settings
           mountPath: /etc/outpost/settings
           readOnly: true
-        {{- end }}
-        {{- if $hasDataDir }}
-        - name: data
-          mountPath: /var/lib/outpost
         {{- end }}
         {{- if $csi }}
         - name: trust

@@ -21,25 +21,6 @@
 {{- fail "route.parentRefs is required when route.kind is HTTPRoute; set it to the Gateways to attach to, for example [{name: public}]" -}}
 {{- end -}}
 
-{{- with $values.persistence -}}
-{{- if .enabled -}}
-{{- if or $values.store.secretName $values.store.ca.secretName -}}
-{{- fail "persistence.enabled is for clusters without a database, but store is configured; nodes that have a database don't need volumes, so set persistence.enabled to false" -}}
-{{- end -}}
-{{- if $values.autoscaling.enabled -}}
-{{- fail "autoscaling cannot be combined with persistence, because a node with a volume must be drained and removed before it is scaled down" -}}
-{{- end -}}
-{{- if and $.Release.IsInstall (gt (int .initialVoters) (int $values.replicas)) -}}
-{{- fail (printf "persistence.initialVoters (%d) exceeds replicas (%d), so the cluster would never finish bootstrapping; lower persistence.initialVoters to 1 or 3, or increase replicas" (int .initialVoters) (int $values.replicas)) -}}
-{{- end -}}
-{{- end -}}
-{{- range .seeds -}}
-{{- if and (hasPrefix "kubernetes://" .) (eq $values.persistence.discovery "dns") -}}
-{{- fail (printf "seed `%s` in persistence.seeds requires access to the Kubernetes API; set persistence.discovery to endpointslices to create the Role and mount a service account token" .) -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-
 {{- if eq $values.trust.mode "csi" -}}
 {{- if not $values.trust.csi.issuer.name -}}
 {{- fail "trust.csi.issuer.name is required when trust.mode is csi; set it to the cert-manager Issuer or ClusterIssuer that signs the node certificates" -}}
@@ -116,13 +97,10 @@
 {{- /* Reject settings that the chart manages, since its environment variables would silently override them. */ -}}
 {{- range $managed := list
   (list "node.name" "nodes are always named after their pod")
-  (list "node.data_dir" "use persistence.enabled instead")
   (list "node.stop_timeout" "use stopTimeoutSeconds instead")
   (list "cluster.name" "use cluster.name instead")
   (list "cluster.listen" "remove it")
   (list "cluster.advertise" "nodes always advertise their pod IP")
-  (list "cluster.seeds" "use persistence.seeds instead")
-  (list "cluster.initial_voters" "use persistence.initialVoters instead")
   (list "cluster.secret" "use secret.name instead")
   (list "cluster.allow_plaintext" "nodes always use mutual TLS")
   (list "trust.certificate" "use trust.mode instead")

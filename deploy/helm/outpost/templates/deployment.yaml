@@ -1,5 +1,4 @@
-{{- include "outpost.validateValues" . -}}
-{{- if not .Values.persistence.enabled }}
+{{- include "outpost.validateValues" . }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -19,4 +18,3 @@ spec:
       app.kubernetes.io/component: node
   template:
     {{- include "outpost.podTemplate" (list . "") | nindent 4 }}
-{{- end }}

@@ -1,4 +1,4 @@
-{{- if include "outpost.isEnabled" (list .Values.podDisruptionBudget.enabled .Values.persistence.enabled) }}
+{{- if .Values.podDisruptionBudget.enabled }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -88,20 +88,4 @@ metadata:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 automountServiceAccountToken: false
-{{- end }}
-{{- if include "outpost.watchesEndpoints" . }}
----
-# Allows nodes to discover their peers by watching EndpointSlices.
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata:
-  name: {{ include "outpost.fullname" . }}-discovery
-  labels:
-    {{- include "outpost.labels" . | nindent 4 }}
-rules:
-  - apiGroups: [discovery.k8s.io]
-    resources: [endpointslices]
-    verbs: [list, watch]
----
-{{ include "outpost.roleBinding" (list . "discovery") }}
 {{- end }}

@@ -35,5 +35,18 @@ rules:
       - {{ $fullname }}-pool-{{ $module }}
       {{- end }}
 ---
-{{ include "outpost.roleBinding" (list . "pools") }}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $fullname }}-pools
+  labels:
+    {{- include "outpost.labels" . | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: {{ $fullname }}-pools
+subjects:
+  - kind: ServiceAccount
+    name: {{ include "outpost.serviceAccountName" . }}
+    namespace: {{ .Release.Namespace }}
 {{- end }}

@@ -41,10 +41,10 @@ spec:
       protocol: TCP
       appProtocol: {{ ternary "https" "kubernetes.io/ws" (ne .Values.ingress.tls.secretName "") }}
     {{- end }}
-{{- if or .Values.persistence.enabled .Values.cli.image.repository }}
+{{- if .Values.cli.image.repository }}
 ---
-# Headless Service through which Jobs reach the admin API, and nodes with volumes discover their peers. It must include
-# pods that are not ready, because such a node only becomes ready after it has found its peers.
+# Headless Service through which Jobs reach the admin API. It includes pods that are not ready, so that `helm test` can
+# report why.
 apiVersion: v1
 kind: Service
 metadata:
@@ -60,14 +60,6 @@ spec:
     {{- include "outpost.selectorLabels" . | nindent 4 }}
     app.kubernetes.io/component: node
   ports:
-    - name: cluster
-      port: 7002
-      targetPort: cluster
-      protocol: TCP
-    - name: gossip
-      port: 7002
-      targetPort: gossip
-      protocol: UDP
     - name: admin
       port: 7001
       targetPort: admin

@@ -76,8 +76,7 @@ pub(crate) fn encode(member: &Member) -> Result<KeyValues, SizeError> {
     let mut pairs: KeyValues = [
         (keys::APPLICATION, member.application.clone()),
         (keys::VERSION, member.version.clone()),
-        (keys::RAFT_ID, member.raft_id.to_string()),
-        (keys::PERSISTENT, member.persistent.to_string()),
+        (keys::STORE, json(&member.store)),
         (keys::ENDS, member.shutting_down.to_string()),
         (keys::PROTOCOL, member.protocol.to_string()),
         (keys::INGRESS, member.ingress.clone()),
@@ -264,10 +263,7 @@ pub(crate) fn decode<'a>(
             keys::ADMIN => value.clone_into(&mut member.admin),
             keys::APPLICATION => value.clone_into(&mut member.application),
             keys::VERSION => value.clone_into(&mut member.version),
-            keys::RAFT_ID => {
-                member.raft_id = value.parse().map_err(|error| MalformedValue::new(key, value, error))?;
-            }
-            keys::PERSISTENT => member.persistent = value == "true",
+            keys::STORE => member.store = read_json(key, value)?,
             keys::ENDS => member.shutting_down = value == "true",
             keys::PROTOCOL => member.protocol = read_json(key, value)?,
             keys::CLUSTER => value.clone_into(&mut member.cluster),
@@ -289,10 +285,6 @@ pub(crate) fn decode<'a>(
     }
     if !complete {
         return Ok(None);
-    }
-    // The Raft ID identifies the node on the wire and is never zero, so zero means that it is missing or corrupt.
-    if member.raft_id == 0 {
-        return Err(MalformedValue::new(keys::RAFT_ID, "0", "Raft ID must be nonzero"));
     }
     Ok(Some(member))
 }
@@ -413,8 +405,7 @@ mod tests {
             admin: "127.0.0.1:7001".to_owned(),
             application: "shop".to_owned(),
             version: "1.2.3".to_owned(),
-            raft_id: u64::MAX >> 1,
-            persistent: true,
+            store: outpost_placement::StoreLineage { instance: "standby".to_owned(), ..Default::default() },
             cluster: "c1".to_owned(),
             labels: BTreeMap::from([("zone".to_owned(), "a \"quoted\" ä".to_owned())]),
             hosting: BTreeMap::from([(ModuleName::parse("cart").unwrap(), hosted)]),
@@ -462,7 +453,7 @@ mod tests {
 
         #[test]
         fn arbitrary_gossip_values_never_panic(key in "[a-z.0-9]{0,12}", value in any::<String>()) {
-            for key in [key.as_str(), keys::HOSTING, keys::LOAD, keys::LABELS, keys::RAFT_ID, keys::LIFECYCLE] {
+            for key in [key.as_str(), keys::HOSTING, keys::LOAD, keys::LABELS, keys::STORE, keys::LIFECYCLE] {
                 let _ = with(key, &value);
             }
             let _ = name(&value, address());
@@ -511,8 +502,7 @@ mod tests {
     #[test]
     fn invalid_value_error_includes_key_and_value() {
         for (key, value) in [
-            (keys::RAFT_ID, "-1"),
-            (keys::RAFT_ID, "0"),
+            (keys::STORE, "-1"),
             (keys::HOSTING, "{"),
             (keys::HOSTING, r#"{"Bad Name":{"epoch":1,"state":"ready"}}"#),
             ("hosting.1", "[]"),

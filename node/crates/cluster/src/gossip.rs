@@ -1,10 +1,8 @@
 //! Runs the chitchat gossip protocol and derives the member list from its state.
 //!
 //! ```text
-//! setters ─▶ local Member ──────┬─▶ chitchat ─▶ SyncTask ─┬─▶ members
-//! seeds ───▶ contact_seeds ─────┘     │                   ├─▶ superseded
-//!                                     │                   └─▶ copied
-//!                                     └─▶ other nodes, over UDP
+//! setters ─▶ local Member ─────┬─▶ chitchat ─▶ SyncTask ─▶ members
+//! addresses ─▶ contact_peers ──┘       └─▶ other nodes, over UDP
 //! ```
 //!
 //! Updates from other nodes are applied in [batches](refresh_interval). Liveness is refreshed every gossip round, and
@@ -28,9 +26,9 @@ use chitchat::{
     Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, ListenerHandle, ProtocolVersion,
     spawn_chitchat, transport::Transport,
 };
-use futures_util::{FutureExt as _, future::join};
+use futures_util::FutureExt as _;
 use indexmap::IndexMap;
-use outpost_core::{debug_fields, machine::NetworkSwitch, util::first_value};
+use outpost_core::{debug_fields, machine::NetworkSwitch};
 use outpost_proto::{
     id::{ModuleName, NodeId},
     keys::gossip as keys,
@@ -43,14 +41,12 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, sleep, timeout},
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tracing::{debug, error, warn};
+use tracing::{debug, warn};
 
 use crate::switched_transport::SwitchedTransport;
 use crate::{
     InstanceReport, Lifecycle, Member, Members, NodeLoad,
     core::{self, MalformedValue, SizeError},
-    discovery::Seeds,
-    duplicate_process::DuplicateProcess,
     fanout::{FanoutLimiter, LimitedTransport},
 };
 #[cfg(outpost_simulation)]
@@ -73,8 +69,8 @@ const NODES_PER_REFRESH_ROUND: u32 = 50;
 const PUSH_MAX: usize = 64;
 /// Like [`PUSH_MAX`], but for a node becoming ready. That is less urgent, and many nodes may be starting at once.
 const READY_PUSH_MAX: usize = 16;
-/// Maximum number of seeds contacted per round while the node has no live peers.
-const MAX_SEEDS_PER_ROUND: usize = 8;
+/// Maximum number of addresses contacted per round while the node has no live peers.
+const MAX_CONTACTS_PER_ROUND: usize = 8;
 /// Number of times a leave announcement is pushed, since datagrams are unacknowledged and can be lost.
 const LEAVE_ROUNDS: usize = 3;
 /// How long to wait for peers to respond to a push. The update itself is only sent in the third message of the
@@ -93,9 +89,8 @@ pub struct GossipOptions {
     pub cluster: String,
     /// UDP address to listen on. The port must be nonzero, because other nodes connect to the same port over TCP.
     pub listen: SocketAddr,
-    pub seeds: Seeds,
-    /// Last known addresses of other nodes, which are contacted in addition to the seeds.
-    pub remembered: Vec<SocketAddr>,
+    /// Addresses of the nodes that are running according to the store.
+    pub peers: watch::Receiver<Vec<SocketAddr>>,
     /// Keys used to encrypt gossip, or `None` to gossip in plaintext.
     pub gossip_keys: Option<GossipKeys>,
     pub switch: Option<Arc<dyn NetworkSwitch>>,
@@ -143,10 +138,6 @@ struct Inner {
     node: NodeId,
     own: Arc<watch::Sender<Member>>,
     members: watch::Receiver<Arc<Members>>,
-    /// Resolved seed addresses, or `None` if no seeds are configured.
-    seeds: Option<watch::Receiver<Vec<SocketAddr>>>,
-    superseded: watch::Receiver<Option<u64>>,
-    copied: watch::Receiver<Option<SocketAddr>>,
     _tasks: JoinSet<()>,
 }
 
@@ -178,7 +169,7 @@ async fn start_chitchat(options: &GossipOptions, limiter: FanoutLimiter) -> Resu
         cluster_id: cluster.clone(),
         gossip_interval: interval,
         listen_addr: listen,
-        seed_nodes: Vec::new(), // resolved by `Seeds` and contacted by `contact_seeds`
+        seed_nodes: Vec::new(), // `contact_peers` does this, with a list that can change
         failure_detector_config: FailureDetectorConfig {
             phi_threshold: phi,
             sampling_window_size: WINDOW,
@@ -217,7 +208,7 @@ impl Membership {
     pub async fn start(options: GossipOptions) -> Result<Self, GossipError> {
         let limiter = FanoutLimiter::default();
         let chitchat = Arc::new(start_chitchat(&options, limiter.clone()).await?);
-        let GossipOptions { node, listen, seeds, remembered, interval, phi, own, .. } = options;
+        let GossipOptions { node, listen, peers, interval, own, .. } = options;
 
         let updates = Arc::new(Notify::new());
         // The callback runs under chitchat's lock, so all it does is wake the sync task. Load changes are skipped
@@ -238,8 +229,6 @@ impl Membership {
         let lifecycle = own.lifecycle;
         let own = Arc::new(watch::channel(own).0);
         let (members_tx, members) = watch::channel(Arc::new(Members::new()));
-        let (superseded_tx, superseded) = watch::channel(None);
-        let (copied_tx, copied) = watch::channel(None);
         let live = chitchat.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
         let mut run = SyncTask {
             chitchat: chitchat.clone(),
@@ -248,12 +237,8 @@ impl Membership {
             own: own.clone(),
             pushed_lifecycle: lifecycle,
             members: members_tx,
-            superseded: superseded_tx,
-            copied: copied_tx,
             known: BTreeMap::new(),
-            duplicates: IndexMap::new(),
             first_seen: IndexMap::new(),
-            duplicate_grace_period: interval.mul_f64(phi) * 2,
             warnings: MalformedWarnings::default(),
             foreign: BTreeSet::new(),
             interval,
@@ -265,21 +250,9 @@ impl Membership {
 
         let mut tasks = JoinSet::new();
         tasks.spawn(stop.clone().run_until_cancelled_owned(run.run(updates, live)).map(drop));
-        let mut seed_addresses = None;
-        if !seeds.is_empty() || !remembered.is_empty() {
-            let (found, addresses) = watch::channel(Vec::new());
-            seed_addresses = (!seeds.is_empty()).then(|| addresses.clone());
-            let contacting = contact_seeds(
-                chitchat.clone(),
-                limiter.clone(),
-                node.clone(),
-                addresses,
-                remembered,
-                members.clone(),
-                interval,
-            );
-            tasks.spawn(stop.clone().run_until_cancelled_owned(join(seeds.watch(found), contacting)).map(drop));
-        }
+        let contacting =
+            contact_peers(chitchat.clone(), limiter.clone(), node.clone(), peers, members.clone(), interval);
+        tasks.spawn(stop.clone().run_until_cancelled_owned(contacting).map(drop));
         debug!(node_id = %node, %listen, "gossip started");
         let inner = Inner {
             _stopped: stop.clone().drop_guard(),
@@ -290,9 +263,6 @@ impl Membership {
             node,
             own,
             members,
-            seeds: seed_addresses,
-            superseded,
-            copied,
             _tasks: tasks,
         };
         Ok(Self { inner: Arc::new(inner) })
@@ -303,11 +273,6 @@ impl Membership {
     /// Dead members remain in the list for about 15 minutes, with `alive` set to `false`.
     pub fn members(&self) -> watch::Receiver<Arc<Members>> {
         self.inner.members.clone()
-    }
-
-    /// Subscribes to the resolved seed addresses. Returns `None` if no seeds are configured.
-    pub fn seeds(&self) -> Option<watch::Receiver<Vec<SocketAddr>>> {
-        self.inner.seeds.clone()
     }
 
     /// Publishes the node's lifecycle stage. Has no effect once the stage is `Leaving`.
@@ -449,21 +414,6 @@ impl Membership {
             reason
         }
     }
-
-    /// Waits until this process is superseded by a live process with the same node name, and returns the other
-    /// process's generation.
-    ///
-    /// From then on, this process no longer represents the node. If the generations are equal, the process with the
-    /// higher address is superseded.
-    pub fn superseded(&self) -> impl Future<Output = u64> + Send + use<> {
-        first_value(self.inner.superseded.clone())
-    }
-
-    /// Waits until gossip reveals that this node's data directory is a copy of one used by another live process.
-    /// Returns the address of that process.
-    pub fn copied(&self) -> impl Future<Output = SocketAddr> + Send + use<> {
-        first_value(self.inner.copied.clone())
-    }
 }
 
 /// Returns the addresses of all other nodes in random order, with live nodes first.
@@ -484,16 +434,15 @@ fn gossip_with(chitchat: &ChitchatHandle, limiter: &FanoutLimiter, addresses: im
     }
 }
 
-/// Periodically contacts seeds and previously known nodes that are not live members.
+/// Periodically contacts the nodes that are running according to the store, but are not live members.
 ///
 /// While the node has no live peers, several addresses are contacted every round. After that, a single address is
 /// contacted every few rounds, which is enough to heal a partition.
-async fn contact_seeds(
+async fn contact_peers(
     chitchat: Arc<ChitchatHandle>,
     limiter: FanoutLimiter,
     node: NodeId,
-    mut seeds: watch::Receiver<Vec<SocketAddr>>,
-    remembered: Vec<SocketAddr>,
+    mut addresses: watch::Receiver<Vec<SocketAddr>>,
     members: watch::Receiver<Arc<Members>>,
     interval: Duration,
 ) {
@@ -504,16 +453,16 @@ async fn contact_seeds(
         let live_peers: BTreeSet<SocketAddr> = others.map(|(_, member)| member.address).collect();
         let alone = live_peers.is_empty();
         let targets = {
-            let seeds = seeds.borrow_and_update();
-            let all: BTreeSet<SocketAddr> = seeds.iter().chain(&remembered).copied().collect();
-            let candidates = all.into_iter().filter(|seed| Some(*seed) != own && !live_peers.contains(seed));
-            candidates.sample(&mut rand::rng(), if alone { MAX_SEEDS_PER_ROUND } else { 1 })
+            let all = addresses.borrow_and_update();
+            let candidates =
+                all.iter().copied().filter(|address| Some(*address) != own && !live_peers.contains(address));
+            candidates.sample(&mut rand::rng(), if alone { MAX_CONTACTS_PER_ROUND } else { 1 })
         };
         gossip_with(&chitchat, &limiter, targets.into_iter());
         let pause = if alone { interval } else { interval * LOAD_ROUNDS };
         tokio::select! {
             () = sleep(pause) => {}
-            changed = seeds.changed() => if changed.is_err() { return },
+            Ok(()) = addresses.changed() => {}
         }
     }
 }
@@ -545,17 +494,10 @@ struct SyncTask {
     /// The lifecycle stage that was most recently pushed to peers.
     pushed_lifecycle: Lifecycle,
     members: watch::Sender<Arc<Members>>,
-    superseded: watch::Sender<Option<u64>>,
-    copied: watch::Sender<Option<SocketAddr>>,
     /// All processes known to chitchat, cached so that each is only decoded when it changes.
     known: BTreeMap<ChitchatId, KnownProcess>,
     /// Time at which each known process was first seen.
     first_seen: IndexMap<ChitchatId, Instant>,
-    /// Other processes that use the local node's name.
-    duplicates: IndexMap<core::ProcessId, DuplicateProcess>,
-    /// Grace period before a duplicate process is reported. A restarted node still sees its previous process for a
-    /// while.
-    duplicate_grace_period: Duration,
     warnings: MalformedWarnings,
     /// IDs of other clusters that have already been reported in a log message.
     foreign: BTreeSet<String>,
@@ -646,9 +588,7 @@ impl SyncTask {
             })
             .await;
         self.limiter.set_live_nodes(alive.len());
-        let own = self.chitchat.chitchat_id().clone();
         let cluster = self.own.borrow().cluster.clone();
-        self.check_duplicates(now, &own, &alive, &cluster);
         self.first_seen.retain(|id, _| self.known.contains_key(id));
         for (id, known) in &mut self.known {
             let is_alive = alive.contains_key(id);
@@ -661,19 +601,13 @@ impl SyncTask {
                 member.is_new = is_new;
             }
         }
-        let all = self.known.iter().filter_map(|(id, known)| {
-            // A process running on a copy of our data directory must not shadow us in our own view.
-            let is_copy = id.node_id == own.node_id && *id != own && self.has_own_directory(known);
-            if is_copy { None } else { known.member.clone() }
-        });
+        let all = self.known.values().filter_map(|known| known.member.clone());
         let (members, foreign) = core::members(all, &cluster);
         for (node, member) in foreign {
-            // Dead nodes of a cluster that has been replaced linger in the gossip state for a while.
             if member.alive && self.foreign.insert(member.cluster.clone()) {
                 warn!(
                     node_id = %self.node, peer_node_id = %node, address = %member.address, cluster = member.cluster,
-                    "ignoring gossip from a node in another cluster; unless this cluster has just replaced that one, \
-                     check that they don't share seeds or a store"
+                    "ignoring gossip from a node in another cluster"
                 );
             }
         }
@@ -686,81 +620,6 @@ impl SyncTask {
             !same
         });
     }
-
-    /// Returns `true` if `process` uses this node's data directory or a copy of it.
-    fn has_own_directory(&self, process: &KnownProcess) -> bool {
-        let own = self.own.borrow();
-        process.member.as_ref().is_some_and(|(_, it)| it.persistent && own.persistent && it.raft_id == own.raft_id)
-    }
-
-    /// Detects and reports other processes that use this node's name.
-    ///
-    /// `alive` maps each live process to its latest heartbeat.
-    fn check_duplicates(&mut self, now: Instant, own: &ChitchatId, alive: &IndexMap<ChitchatId, u64>, cluster: &str) {
-        // Names only have to be unique within a cluster. Nodes that have not joined yet are skipped too, since they
-        // might belong to any cluster.
-        let mut same_name = Vec::new();
-        for (id, known) in &self.known {
-            let is_of_cluster = known.member.as_ref().is_some_and(|(_, member)| member.cluster == cluster);
-            if is_of_cluster && id.node_id == own.node_id && id != own {
-                same_name.push(id);
-            }
-        }
-        self.duplicates.retain(|duplicate, _| same_name.iter().any(|id| process(id) == *duplicate));
-        for id in same_name {
-            let newer = core::supersedes(process(id), process(own));
-            let core::ProcessId { generation, address } = process(id);
-            // We hold the lock on our data directory, so another process with the same Raft ID must be running on a
-            // copy. The directory could also have been moved to another machine, but the placement log detects that
-            // case.
-            let copy = self.has_own_directory(&self.known[id]);
-            // The newer process is the one that reports the copy and shuts down, so there is nothing to do here.
-            if newer && copy {
-                continue;
-            }
-            if newer && alive.contains_key(id) {
-                // Only the first newer process needs to be reported.
-                if self.superseded.borrow().is_none() {
-                    error!(node_id = %self.node, generation, %address, "superseded by a newer process with the same node name");
-                    self.superseded.send_replace(Some(generation));
-                }
-                continue;
-            }
-            // An older process that is no longer alive is the normal result of a restart.
-            if !newer && !alive.contains_key(id) {
-                self.duplicates.swap_remove(&process(id));
-                continue;
-            }
-            let duplicate =
-                self.duplicates.entry(process(id)).or_insert(DuplicateProcess::new(now, self.duplicate_grace_period));
-            duplicate.record_heartbeat(now, alive.get(id).copied().unwrap_or_default());
-            // A newer process shadows this one even after it has exited, so it is reported whether or not it is
-            // running.
-            let matters = if newer { duplicate.is_past_deadline(now) } else { duplicate.is_running() };
-            if !matters || std::mem::replace(&mut duplicate.is_reported, true) {
-                continue;
-            }
-            if copy {
-                error!(node_id = %self.node, %address, "data directory is a copy of one that is in use by another process");
-                self.copied.send_replace(Some(address));
-            } else if newer {
-                warn!(
-                    node_id = %self.node, generation, %address,
-                    "peers are temporarily ignoring this node because its name was last used with a higher \
-                     generation; set `node.data_dir` to guard against the system clock moving backwards"
-                );
-            } else {
-                warn!(
-                    node_id = %self.node, generation, %address,
-                    "an older process with the same node name is still running; give each node a unique `node.name`"
-                );
-            }
-        }
-    }
-}
-
-fn process(id: &ChitchatId) -> core::ProcessId {
-    core::ProcessId { generation: id.generation_id, address: id.gossip_advertise_addr }
 }
 
 /// Updates `known` from chitchat, decoding the processes that changed and removing the ones that expired.

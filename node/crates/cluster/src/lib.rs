@@ -1,15 +1,17 @@
-//! Cluster membership: discovers other nodes and tracks their addresses and self-reported state.
+//! Cluster membership and coordination: gossip finds the nodes, and the store decides.
 //!
 //! ```text
-//! seeds: list, file, DNS, Kubernetes ─┬─▶ gossip (chitchat) ─▶ core: decodes ─▶ Members: the newest process per name
-//! the local node's Member ────────────┘     └─▶ transport: encrypts datagrams between nodes
+//!  store ◀─ renewal ─▶ lease table ─┬─▶ addresses ─▶ gossip (chitchat) ─▶ Members ─┐
+//!    ▲                              └─▶ leader, expired leases ────────────────────┼─▶ planner
+//!    └───── log ─▶ State ──────────────────────────────────────────────────────────┘     │
+//!            ▲───────────────────────────────────────────────────────────────── changes ─┘
 //! ```
 //!
-//! **Invariant:** gossip is only a hint. It is used to discover addresses and to detect failed nodes early, but it
-//! never decides which node owns a module.
+//! **Invariant:** gossip is only a hint. It spreads what nodes report about themselves and detects failed nodes early,
+//! but it never decides which node owns a module.
 //!
 //! This is an internal crate of `outpost-rs`, and has no stable API.
-//! It may use `outpost-security` and `outpost-core`.
+//! It may use `outpost-security`, `outpost-store` and `outpost-core`.
 
 #![allow(
     missing_docs,
@@ -20,33 +22,33 @@
 )]
 
 mod core;
-mod discovery;
-mod duplicate_process;
 mod fanout;
 pub(crate) mod gossip;
-pub mod identity;
+pub mod lease;
+pub mod log;
 pub mod own_address;
+pub mod planner;
 mod switched_transport;
 #[cfg(not(outpost_simulation))]
 mod transport;
+pub mod view;
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use outpost_core::health::{LeaseHealth, ModuleHealth};
-use outpost_placement::peer::Peer;
+use outpost_placement::{StoreLineage, peer::Peer};
 use outpost_proto::{
-    id::{ModuleName, NodeId, RaftId},
+    id::{ModuleName, NodeId},
     protocol::ProtocolLevel,
 };
 use outpost_security::TrustSummary;
 use serde::{Deserialize, Serialize};
 
-pub use discovery::Seeds;
-#[cfg(feature = "kubernetes-client")]
-pub use discovery::kubernetes::{KubeClientError as KubernetesError, connect as kubernetes_client};
 pub use gossip::{GossipOptions, Membership};
-pub use identity::NodeIdentity;
+pub use lease::table::{LeaderContact, Leadership};
+pub use log::{Log, ProposeError};
 pub use outpost_placement::peer::{InFlightCalls, InstanceReport, InstanceStage, Lifecycle};
+pub use view::{Forecast, LeaseView};
 
 /// The local node's view of the cluster. If several processes share a node name, only the newest is included.
 ///
@@ -79,10 +81,9 @@ pub struct Member {
     pub application: String,
     pub version: String,
     pub protocol: ProtocolLevel,
-    pub raft_id: RaftId,
-    /// Whether the node's Raft log is persisted across restarts.
-    pub persistent: bool,
-    /// ID of the cluster that the node belongs to. Empty until the node has joined.
+    /// The instance of the store that the node uses.
+    pub store: StoreLineage,
+    /// ID of the cluster that the node belongs to.
     pub cluster: String,
     /// Why the node considers its wall clock unreliable. Empty if the clock is healthy.
     pub clock_problem: String,
@@ -122,8 +123,7 @@ impl Member {
             application: String::new(),
             version: String::new(),
             protocol: ProtocolLevel::CURRENT,
-            raft_id: 0,
-            persistent: false,
+            store: StoreLineage::default(),
             cluster: String::new(),
             clock_problem: String::new(),
             lease: LeaseHealth::default(),
@@ -173,8 +173,7 @@ impl Peer for Member {
 
 /// Returns a message for each live node whose protocol level is incompatible with the local node's.
 ///
-/// The leader rejects such a node when it tries to register, but the node may be unable to decode the rejection, so the
-/// mismatch is also detected through gossip.
+/// The log rejects such a node when it tries to register, but the node is already gossiping by then.
 pub fn protocol_problems(members: &Members) -> impl Iterator<Item = String> {
     let own = ProtocolLevel::CURRENT;
     let incompatible = members.iter().filter(move |(_, member)| member.alive && !member.protocol.works_with(own));
@@ -205,7 +204,7 @@ pub fn is_failing(node: &NodeId, module_health: &BTreeMap<ModuleName, ModuleHeal
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NotReadyReason {
-    /// The module that fails to start, or `None` if the node cannot use the store.
+    /// The module that fails to start, or `None` if the node cannot use the store or reach the other nodes.
     pub module: Option<ModuleName>,
     /// The most recent error. Empty while the first attempt is in progress.
     pub error: String,

@@ -19,7 +19,6 @@ pub mod platform;
 mod reader;
 mod schema_name;
 mod secret;
-pub mod seed;
 mod units;
 
 use std::{any::Any, collections::BTreeMap, fmt, path::PathBuf};
@@ -36,7 +35,6 @@ pub use layers::{ConfigSources, Origin};
 use layers::{Layers, flatten, join};
 pub use schema_name::{SchemaName, SchemaNameError};
 pub use secret::Secret;
-pub use seed::{KubernetesService, Seed};
 pub use units::{ByteSize, HumanDuration, ListenAddr};
 
 /// Default port of the cluster listener.
@@ -80,15 +78,13 @@ pub struct Settings {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NodeSettings {
-    /// Name of the node. Must be unique within the cluster, and stable across restarts unless the node is diskless.
+    /// Name of the node. Must be unique within the cluster.
     pub name: NodeId,
-    /// Directory that holds the node's identity and the placement log. If unset, both are lost when the process exits.
-    pub data_dir: Option<PathBuf>,
     /// Labels for placement rules to match on, such as `zone = "a"`.
     pub labels: BTreeMap<String, String>,
     /// Number of worker threads that run modules, or 0 for one per core.
     pub worker_threads: usize,
-    /// Timeout for a single run of a module's factory.
+    /// Timeout for reaching the store at startup, and for a single run of a module's factory.
     pub start_timeout: HumanDuration,
     /// Maximum number of shards per module that can run `on_activate` hooks concurrently.
     pub max_concurrent_activations: u16,
@@ -99,7 +95,7 @@ pub struct NodeSettings {
 
 /// Cluster settings.
 ///
-/// A node without seeds forms a single-node cluster, which other nodes can join later.
+/// All nodes that use the same store form a cluster, and find each other's addresses there.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClusterSettings {
@@ -118,24 +114,12 @@ pub struct ClusterSettings {
     /// Whether to allow a non-loopback address without a `secret`. Anyone on the network can then read
     /// and modify calls and placement.
     pub allow_plaintext: bool,
-    /// Addresses of other nodes, as `HOST:PORT`.
-    ///
-    /// DNS names are re-resolved periodically and may have multiple addresses. With the `kubernetes` feature, a seed of
-    /// the form `kubernetes://SERVICE.NAMESPACE:PORT` watches that Service's EndpointSlices.
-    pub seeds: Vec<String>,
-    /// Path to a file with additional seeds, one per line. The file is reloaded when it changes.
-    pub seeds_file: Option<PathBuf>,
-    /// Names of the nodes that bootstrap a new cluster. The cluster forms once all of them are running. If empty, a
-    /// node without seeds forms a single-node cluster.
-    pub initial_voters: Vec<NodeId>,
-    /// Maximum number of Raft voters. Must be 1, 3 or 5.
-    pub max_voters: u32,
     /// Interval between gossip rounds.
     pub gossip_interval: HumanDuration,
     /// Failure detector threshold. A node is considered dead after it has been silent for this many typical gossip
     /// intervals. Increase this value if `gossip_interval` is short.
     pub phi_threshold: f64,
-    /// How long the leader must go without hearing from a node before that node's modules can fail over to other nodes.
+    /// How long a node must go without renewing its lease in the store before its modules fail over to other nodes.
     pub lease_duration: HumanDuration,
     /// How long a node that left gracefully remains listed before it is removed from the cluster.
     pub forget_after: HumanDuration,
@@ -143,8 +127,7 @@ pub struct ClusterSettings {
     pub move_timeout: HumanDuration,
     /// How long in-flight calls can keep running in a module's old instance after a move.
     pub drain_timeout: HumanDuration,
-    /// How long a call waits for its module to be placed. A failover takes `lease_duration`, plus five seconds if the
-    /// leader crashed.
+    /// How long a call waits for its module to be placed. A failover takes about `lease_duration`.
     pub max_call_wait: HumanDuration,
     /// How long open response streams can delay a module move, or delay the shutdown of a node that is forwarding them.
     /// After this period the streams are closed, and callers can reopen them.
@@ -176,24 +159,12 @@ pub struct ClusterSettings {
     /// The cluster starts no new automatic moves while at least this many moves are in progress. This includes moves
     /// that drain a node.
     pub max_concurrent_moves: usize,
-    /// Offset for epoch numbers. All epochs start above this value. Set this on a new cluster if the modules' stores
-    /// still contain epochs from a previous cluster.
-    pub epoch_offset: u64,
-    /// Whether a diskless node that cannot reach the cluster's only node reports that it is ready, and asks that node to
-    /// stop once it receives a request. If `false`, it waits for the other node to stop.
-    pub takeover: bool,
-    /// How long a node that is not yet a member of any cluster waits to find or create one before it exits.
-    pub bootstrap_timeout: HumanDuration,
     /// Whether a node with a stuck module (see `supervision.stuck_threshold`) hands its modules over and exits. If
     /// `false`, the stuck module is only reported.
     pub abort_when_stuck: bool,
 }
 
 impl ClusterSettings {
-    pub fn has_seeds(&self) -> bool {
-        !self.seeds.is_empty() || self.seeds_file.is_some()
-    }
-
     /// Returns the parsed secret, or `None` if it is not set. Validation rejects an invalid one.
     pub fn secret(&self) -> Option<ClusterSecret> {
         ClusterSecret::parse(self.secret.expose()).ok()
@@ -351,9 +322,6 @@ pub struct JwtSettings {
     /// Path or URL of a JWK Set containing the issuer's keys. If empty, the URL is discovered from the issuer.
     #[serde(default)]
     pub keys: String,
-    /// JSON text of a JWK Set to use if the keys cannot be fetched at startup. A node sets this when it restarts itself.
-    #[serde(default)]
-    pub fallback_keys: String,
     /// Whether keys can be fetched over plain HTTP from a host other than loopback.
     #[serde(default)]
     pub allow_plaintext: bool,
@@ -484,7 +452,7 @@ pub struct MetricsSettings {
 #[serde(default, deny_unknown_fields)]
 pub struct StoreSettings {
     /// Database URL, which may include a password. Use `postgres://USER@HOST/DATABASE`, or `sqlite:PATH` if all nodes
-    /// run on one machine. Defaults to `store.db` in the node's data directory if empty.
+    /// run on one machine. If empty, the store is a file in `.outpost-data` if a module is durable, or else in memory.
     pub url: Secret,
     /// The PostgreSQL schema that holds the store's tables and functions.
     pub schema: SchemaName,
@@ -554,7 +522,6 @@ impl Default for NodeSettings {
     fn default() -> Self {
         Self {
             name: NodeId::parse("node-1").expect("the default node name is valid"),
-            data_dir: None,
             labels: BTreeMap::new(),
             worker_threads: 0,
             start_timeout: HumanDuration::seconds(60),
@@ -572,10 +539,6 @@ impl Default for ClusterSettings {
             listen: ListenAddr::loopback(CLUSTER_PORT),
             advertise: None,
             allow_plaintext: false,
-            seeds: Vec::new(),
-            seeds_file: None,
-            initial_voters: Vec::new(),
-            max_voters: 5,
             gossip_interval: HumanDuration::milliseconds(500),
             phi_threshold: 12.0,
             lease_duration: HumanDuration::seconds(8),
@@ -594,9 +557,6 @@ impl Default for ClusterSettings {
             allow_incompatible: Vec::new(),
             max_rebalance_moves: 2,
             max_concurrent_moves: 32,
-            epoch_offset: 0,
-            takeover: true,
-            bootstrap_timeout: HumanDuration::seconds(300),
             abort_when_stuck: true,
         }
     }
@@ -1015,11 +975,6 @@ fn key_of(path: &str) -> String {
 }
 
 impl Settings {
-    /// Returns `true` if the node keeps nothing on disk, and uses the store to find and replace its cluster.
-    pub fn is_diskless(&self) -> bool {
-        self.cluster.has_secret() && !self.store.url.expose().is_empty() && self.node.data_dir.is_none()
-    }
-
     /// Returns `true` if nodes and operators use mutual TLS, and gossip is encrypted.
     pub fn has_mutual_tls(&self) -> bool {
         self.cluster.has_secret()

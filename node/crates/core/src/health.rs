@@ -9,11 +9,20 @@ pub enum LeaseHealth {
     Missing,
     /// The node has recently lost its lease several times.
     Unstable,
-    /// The node is diskless, and its heartbeats don't reach the store.
-    NoHeartbeat,
+    /// The lease has ended because the node cannot reach the store.
+    NoStore,
+    /// The node has given up its lease because it cannot reach the leader.
+    Isolated,
     #[default]
     #[serde(other)] // serde requires this variant to be last
     Held,
+}
+
+impl LeaseHealth {
+    /// Returns `true` if the node has a lease most of the time.
+    pub fn is_held(self) -> bool {
+        matches!(self, Self::Held | Self::Unstable)
+    }
 }
 
 /// The health of a module on one node.

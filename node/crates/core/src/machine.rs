@@ -15,7 +15,6 @@ pub mod probes;
 #[cfg(outpost_simulation)]
 #[doc(hidden)]
 pub mod simulated;
-mod store_lease;
 mod switch;
 pub mod thread_slot;
 mod threads;
@@ -25,6 +24,5 @@ pub use clock::CoarseInstant;
 pub use cluster_clock::{ClockVerdict, ClusterClock};
 pub use lease_end::LeaseExpiry;
 pub use net::{TcpListener, TcpSocket, TcpStream};
-pub use store_lease::StoreLease;
 pub use switch::NetworkSwitch;
 pub use threads::{Runtimes, Threads};

@@ -153,8 +153,7 @@ fn describe_reminders(key: &Key, encoded: &[u8], selection: &DeliverySelector) -
 
 #[async_trait::async_trait]
 impl StoreAdmin for StoreCatalog {
-    async fn entities(&self, recorded: Option<&str>, request: &EntitiesRequest) -> Result<EntitiesResponse, BoxError> {
-        self.store.check_identity(recorded)?;
+    async fn entities(&self, request: &EntitiesRequest) -> Result<EntitiesResponse, BoxError> {
         let mut page = self.page(request).await?;
         if let Some(browser) = &self.browser
             && request.with_rows
@@ -164,8 +163,7 @@ impl StoreAdmin for StoreCatalog {
         Ok(page)
     }
 
-    fn browser(&self, recorded: Option<&str>) -> Result<Option<&dyn DataBrowser>, BoxError> {
-        self.store.check_identity(recorded)?;
+    fn browser(&self) -> Result<Option<&dyn DataBrowser>, BoxError> {
         Ok(self.browser.as_ref().map(|browser| browser as &dyn DataBrowser))
     }
 
@@ -173,23 +171,11 @@ impl StoreAdmin for StoreCatalog {
         self.browser.as_ref().is_some_and(|ModelBrowser(model)| model.has_delete_hook())
     }
 
-    fn prefixes(
-        &self,
-        recorded: Option<&str>,
-        scope: PrefixScope,
-        clock: ClusterClock,
-    ) -> Result<Box<dyn PrefixAdmin>, BoxError> {
-        self.store.check_identity(recorded)?;
+    fn prefixes(&self, scope: PrefixScope, clock: ClusterClock) -> Result<Box<dyn PrefixAdmin>, BoxError> {
         Ok(Box::new(StorePrefixes::new(&self.store, scope, clock)))
     }
 
-    async fn deliveries(
-        &self,
-        recorded: Option<&str>,
-        selection: &DeliverySelector,
-        limit: usize,
-    ) -> Result<DeliveriesResponse, BoxError> {
-        self.store.check_identity(recorded)?;
+    async fn deliveries(&self, selection: &DeliverySelector, limit: usize) -> Result<DeliveriesResponse, BoxError> {
         Ok(self.list(selection, limit).await?)
     }
 }

@@ -72,12 +72,6 @@ impl EntityRuntime {
         self.storage.as_ref()?.outage_error()
     }
 
-    /// Returns `true` if a locked entity can be used without calling [`EntityRuntime::load`] first.
-    #[inline]
-    pub(crate) fn is_loaded(&self, entity: &Option<BoxedEntity>) -> bool {
-        entity.is_some() && self.storage.as_ref().is_none_or(|storage| storage.is_cache_valid())
-    }
-
     /// Returns `true` if a locked entity contains no uncommitted changes.
     #[inline]
     pub(crate) fn is_committed(&self, cell: &EntityCell) -> bool {
@@ -91,15 +85,10 @@ impl EntityRuntime {
         cell.output_gate.last_commit()
     }
 
-    /// Loads an entity from the store if it is not already in memory, and waits until it is known to be current.
+    /// Loads an entity from the store if it is not already in memory.
     ///
     /// This method is cancel safe.
     pub(crate) async fn load(&self, cell: &EntityCell, entity: &mut Option<BoxedEntity>) -> Result<(), CallError> {
-        if let Some(storage) = &self.storage
-            && !storage.is_cache_valid()
-        {
-            storage.wait_for_store_lease().boxed().await?;
-        }
         if entity.is_some() {
             return Ok(());
         }

@@ -14,10 +14,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use outpost_call::{
     call::channel::Channel, context::trace::root, host::deliveries::DeliverySources, supervision::Supervisor,
 };
-use outpost_core::{
-    BoxError, debug_fields,
-    machine::{ClusterClock, StoreLease},
-};
+use outpost_core::{BoxError, debug_fields, machine::ClusterClock};
 use outpost_placement::{Command, OwnershipClaim, State};
 use outpost_proto::{
     id::{Epoch, Incarnation, ModuleName},
@@ -206,8 +203,8 @@ impl Context {
 
     /// Returns the store ID recorded in the placement log.
     #[doc(hidden)]
-    pub fn recorded_store(&self) -> Option<String> {
-        self.ownership.0.state.borrow().store.as_ref().map(|store| store.id.clone())
+    pub fn recorded_store(&self) -> String {
+        self.ownership.0.state.borrow().store.id.clone()
     }
 
     /// Registers a hook that runs each time this instance starts serving the module.
@@ -423,10 +420,8 @@ debug_fields!(OwnershipState { epoch });
 pub struct Proposer {
     pub me: Incarnation,
     /// The proposal function. The reference is weak because a context can outlive its node and must not keep the log
-    /// file open.
+    /// running.
     pub propose: std::sync::Weak<ProposeFn>,
-    /// The node's store lease, or `None` if the cluster is not diskless.
-    pub store_lease: Option<Arc<StoreLease>>,
 }
 
 /// A function that proposes a command to the placement log, returning the entry's index if the command is known to have

@@ -103,19 +103,6 @@ pub enum StartError {
     /// The node failed to create or join a cluster.
     #[error("{0}")]
     Cluster(String),
-    /// The cluster that the node tried to join has permanently lost its placement log.
-    #[error("{reason}")]
-    LogLost {
-        /// A description of the log's state and how to recover.
-        reason: String,
-        /// The highest epoch that the cluster reached. A replacement cluster must start above it, using
-        /// `cluster.epoch_offset`.
-        epoch: u64,
-    },
-    /// The diskless cluster that the node tried to join has ended in the meantime. Another attempt will find or found its
-    /// successor.
-    #[error("{0}")]
-    Evicted(String),
     /// The store is misconfigured or unreachable.
     #[error("failed to open the store (`store.url`): {0}")]
     Store(String),

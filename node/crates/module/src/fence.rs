@@ -59,7 +59,7 @@ pub struct Fence {
     #[doc(hidden)]
     pub epoch: u64,
     /// Identifier of this process. The cluster and epoch are not enough, because they are identical for two copies of a
-    /// data directory.
+    /// store.
     pub(crate) holder: String,
     /// The instance that is notified of the result of each check, or `None` if the fence is not attached to a node.
     #[doc(hidden)]

@@ -1,10 +1,10 @@
 //! The two ways in which requests share connections: by pipelining and by pooling.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use deadpool::managed::{Manager, Metrics, Pool, PoolError, RecycleError, RecycleResult, Timeouts};
+use deadpool::managed::{Manager, Metrics, Pool, PoolError, QueueMode, RecycleError, RecycleResult, Timeouts};
 use outpost_store::engine::StoreError;
-use tokio::sync::Mutex;
+use tokio::{sync::Mutex, time::Instant};
 use tokio_postgres::{Client, Error};
 
 use crate::{primary::Primary, session::PgSession};
@@ -12,11 +12,15 @@ use crate::{primary::Primary, session::PgSession};
 /// Maximum number of requests that can wait for a pooled connection.
 const MAX_WAITING: usize = 4096;
 
+/// Time after which an unused connection is closed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
+
 /// A connection on which requests are sent without waiting for earlier ones. The server executes them in order.
 #[derive(Debug)]
 pub(crate) struct PipelinedConnection {
     primary: Arc<Primary>,
-    session: Mutex<Option<Arc<PgSession>>>,
+    /// The connection, and the time at which it was last used.
+    session: Mutex<Option<(Arc<PgSession>, Instant)>>,
 }
 
 impl PipelinedConnection {
@@ -46,11 +50,17 @@ impl PipelinedConnection {
     async fn session(&self) -> Result<Arc<PgSession>, StoreError> {
         let mut slot = self.session.lock().await;
         let session = match slot.take() {
-            Some(session) if self.primary.is_current(&session) => session,
+            Some((session, _)) if self.primary.is_current(&session) => session,
             _ => Arc::new(self.primary.connect().await?),
         };
-        *slot = Some(Arc::clone(&session));
+        *slot = Some((Arc::clone(&session), Instant::now()));
         Ok(session)
+    }
+
+    pub(crate) fn close_if_idle(&self) {
+        if let Ok(mut slot) = self.session.try_lock() {
+            slot.take_if(|(_, used_at)| used_at.elapsed() >= IDLE_TIMEOUT);
+        }
     }
 }
 
@@ -78,7 +88,17 @@ impl ConnectionPool {
     pub(crate) fn new(primary: &Arc<Primary>, size: usize) -> Self {
         let timeouts = Timeouts { wait: Some(primary.connect_timeout()), ..Timeouts::new() };
         let pool = Pool::builder(SessionManager(Arc::clone(primary))).max_size(size).timeouts(timeouts);
-        Self(pool.runtime(deadpool::Runtime::Tokio1).build().expect("the pool has a runtime"))
+        // Reusing the most recent connection lets the others become idle.
+        Self(
+            pool.queue_mode(QueueMode::Lifo)
+                .runtime(deadpool::Runtime::Tokio1)
+                .build()
+                .expect("the pool has a runtime"),
+        )
+    }
+
+    pub(crate) fn close_idle(&self) {
+        self.0.retain(|_, metrics| metrics.last_used() < IDLE_TIMEOUT);
     }
 
     /// Waits for a connection and executes a statement. Waiting, connecting and executing have separate timeouts.

@@ -4,13 +4,14 @@
 //! commits ────────────▶ 1 connection, pipelined ─┐
 //! loads ──────────────▶ 1 connection, pipelined ─┤
 //! fences, migrations ─▶ 1 connection ────────────┼─▶ primary ◀─ scout, 1 short-lived connection
-//! cluster record ─────▶ 1 connection ────────────┤
+//! log, leases ────────▶ 1 connection, pipelined ─┤
 //! range reads ────────▶ pool of 4, pipelined ────┤
 //! all other queries ──▶ pool of 4 ───────────────┘
 //! ```
 //!
 //! Every request is a single round trip that uses neither named prepared statements nor session state. As a result, the
-//! engine works behind PgBouncer in transaction mode, and a frozen node cannot hold on to any locks.
+//! engine works behind PgBouncer in transaction mode, and a frozen node cannot hold on to any locks. Connections
+//! that have been idle for a while are closed.
 //!
 //! This is an internal crate of `outpost-rs`, and has no stable API.
 //! It may use `outpost-store` and `outpost-core`.
@@ -46,6 +47,7 @@ use outpost_store::{
     },
     migrations,
     pacing::Pace,
+    placement_log::LogScript,
     range_read::{RangePage, RangeRead},
     schema::qualify,
 };
@@ -73,7 +75,7 @@ pub struct PostgresEngine {
     commits: PipelinedConnection,
     loads: PipelinedConnection,
     activations: PipelinedConnection,
-    cluster_record: ConnectionPool,
+    coordination: PipelinedConnection,
     reads: ConnectionPool,
     pool: ConnectionPool,
 }
@@ -85,7 +87,7 @@ impl PostgresEngine {
             commits: PipelinedConnection::new(&primary),
             loads: PipelinedConnection::new(&primary),
             activations: PipelinedConnection::new(&primary),
-            cluster_record: ConnectionPool::new(&primary, 1),
+            coordination: PipelinedConnection::new(&primary),
             reads: ConnectionPool::new(&primary, Pace::RANGE_READS.depth),
             pool: ConnectionPool::new(&primary, POOL_SIZE),
             primary,
@@ -97,6 +99,14 @@ impl PostgresEngine {
         qualify(sql, &self.schema)
     }
 
+    fn close_idle_connections(&self) {
+        for connection in [&self.commits, &self.loads, &self.activations] {
+            connection.close_if_idle();
+        }
+        self.reads.close_idle();
+        self.pool.close_idle();
+    }
+
     /// Runs `statement` on the connection that is reserved for its kind.
     async fn run<T>(
         &self,
@@ -106,7 +116,6 @@ impl PostgresEngine {
         match kind {
             StatementKind::Background => self.pool.run(statement).await,
             StatementKind::Activation => self.activations.run(statement).await,
-            StatementKind::ClusterRecord => self.primary.watch(self.cluster_record.run(statement)).await,
         }
     }
 
@@ -265,20 +274,28 @@ impl StoreEngine for PostgresEngine {
         self.run(statement.kind, async |client| self.fetch(client, &statement).await).await
     }
 
-    async fn update(&self, Statement { sql, values, after, kind }: Statement) -> Result<u64, StoreError> {
+    async fn update(&self, Statement { sql, values, after, .. }: Statement) -> Result<u64, StoreError> {
         let sql = &self.qualify(sql);
-        if kind == StatementKind::ClusterRecord {
-            // All nodes update the same row. Without an explicit transaction, the statement is sent in one piece, so a
-            // node cannot freeze while it holds the row lock.
-            return self.run(kind, async |client| client.execute_typed(sql, &parameters(&values)).await).await;
-        }
         let updated = self.pool.run(async |client| {
             self.transaction(client, after.as_deref(), client.execute_typed(sql, &parameters(&values))).await
         });
         updated.await
     }
 
+    async fn coordinate(&self, LogScript { writes, read }: LogScript) -> Result<Vec<String>, StoreError> {
+        // Lease renewals arrive regularly, even on an idle node.
+        self.close_idle_connections();
+        let script = self.qualify(&[Dialect::Postgres.read_committed(), writes, vec![read]].concat().join("; "));
+        let messages = self.coordination.run(async |client| client.simple_query(&script).await).await?;
+        let rows = messages.iter().filter_map(|message| match message {
+            SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
+            _ => None,
+        });
+        Ok(rows.collect())
+    }
+
     async fn commit(&self, batch: Arc<WriteBatch>) -> Result<CommitResult, StoreError> {
+        self.primary.record_commit();
         self.commits.run(async |client| commit::run(client, &self.schema, &batch).await).await
     }
 

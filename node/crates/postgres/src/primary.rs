@@ -2,8 +2,8 @@
 //!
 //! A connection that works proves little, because a former primary keeps responding until somebody stops it. What
 //! identifies the real primary is its timeline, which PostgreSQL increments whenever a standby is promoted. A scout
-//! therefore opens a new connection to every host now and then, and once a second while requests are slow or failing.
-//! It backs off from a host that is slow to accept connections.
+//! therefore opens a new connection to every host now and then while the node is committing, and once a second while
+//! requests are slow or failing. It backs off from a host that is slow to accept connections.
 //!
 //! **Invariant:** once the node has seen a writable server, it never uses a server with the same origin and an earlier
 //! timeline.
@@ -12,7 +12,7 @@ use std::{
     pin::pin,
     sync::{
         Arc,
-        atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst},
     },
     time::Duration,
 };
@@ -72,6 +72,8 @@ struct HostList {
     /// Number of upcoming searches that shouldn't wait for the idle interval.
     urgent_searches: AtomicUsize,
     cluster_size: AtomicU32,
+    /// Whether the node has committed since the last search. An idle node has nothing to lose on a former primary.
+    has_committed: AtomicBool,
     /// One throttle per host. Their times are relative to `created_at`.
     throttles: Vec<Mutex<ConnectThrottle>>,
     created_at: Instant,
@@ -89,6 +91,7 @@ impl Primary {
             search_now: Notify::new(),
             urgent_searches: AtomicUsize::new(0),
             cluster_size: AtomicU32::new(1),
+            has_committed: AtomicBool::new(false),
         };
         Self { hosts: Arc::new(hosts), generation: AtomicU64::new(0), scout: OnceCell::new(), timeout }
     }
@@ -144,6 +147,10 @@ impl Primary {
     pub(crate) fn search_repeatedly(&self) {
         self.hosts.urgent_searches.store(SEARCHES_AFTER_REPORT, SeqCst);
         self.search();
+    }
+
+    pub(crate) fn record_commit(&self) {
+        self.hosts.has_committed.store(true, SeqCst);
     }
 
     pub(crate) fn set_cluster_size(&self, nodes: u32) {
@@ -282,7 +289,8 @@ impl HostList {
         }
         while timeout(IDLE_SEARCH_INTERVAL, self.search_now.notified()).await.is_err() {
             let nodes = self.cluster_size.load(SeqCst);
-            if nodes <= IDLE_SEARCHERS || rand::random_ratio(IDLE_SEARCHERS, nodes) {
+            let has_turn = nodes <= IDLE_SEARCHERS || rand::random_ratio(IDLE_SEARCHERS, nodes);
+            if has_turn && self.has_committed.swap(false, SeqCst) {
                 return;
             }
         }
@@ -341,11 +349,15 @@ mod tests {
             primary.set_cluster_size(nodes);
             let started_at = Instant::now();
             for _ in 0..1000 {
+                primary.record_commit();
                 primary.hosts.wait_for_next_search().await;
             }
             let rounds = started_at.elapsed().as_secs() / IDLE_SEARCH_INTERVAL.as_secs();
             assert!(expected_rounds.contains(&rounds), "{nodes} nodes: 1000 searches took {rounds} rounds");
         }
+
+        let idle = timeout(Duration::from_secs(3600), primary.hosts.wait_for_next_search()).await;
+        assert!(idle.is_err(), "a node that commits nothing should not open connections");
 
         let started_at = Instant::now();
         primary.search_repeatedly();

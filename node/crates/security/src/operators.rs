@@ -36,7 +36,7 @@ pub enum Scope {
     Read,
     /// Allows moving, scaling and pinning modules, and draining, cordoning and uncordoning nodes.
     Operate,
-    /// Allows changing the placement, the set of voters and the cluster membership.
+    /// Allows changing the placement and the cluster membership.
     Admin,
 }
 
@@ -385,7 +385,7 @@ mod tests {
 
     #[test]
     fn scope_determines_allowed_methods() {
-        let all = ["Watch", "Plan", "Move", "Drain", "Apply", "RemoveNode", "SetVoters", "Rollback", "Unheard"];
+        let all = ["Watch", "Plan", "Move", "Drain", "Apply", "RemoveNode", "AdoptStore", "Rollback", "Unheard"];
         let may = |name: &str| {
             let operator = operator(name).unwrap();
             all.iter().filter(|method| operator.may_call(method).is_ok()).count()

@@ -46,7 +46,7 @@ async fn peer_with_unexpected_node_name_is_rejected() {
     let (connected, accepted) = handshake(&one, &two, Some("node-2")).await;
     connected.unwrap();
     assert_eq!(accepted.unwrap().unwrap(), "spiffe://example.org/outpost/shop/node/node-1");
-    // When connecting to a seed, we only know its address and not its name.
+    // Without an expected name, any node of the cluster is accepted.
     handshake(&one, &two, None).await.0.unwrap();
     let refused = handshake(&one, &two, Some("node-3")).await.0.unwrap_err();
     assert_eq!(refused.kind(), io::ErrorKind::PermissionDenied);

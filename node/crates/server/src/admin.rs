@@ -1,7 +1,7 @@
 //! The admin API (`outpost.admin.v1.Admin`), which is served on a dedicated listener to local clients and authenticated
 //! operators.
 //!
-//! Any node can serve the API. Reads use the node's local state, and writes are forwarded to the leader. Writes are
+//! Any node can serve the API. Reads use the node's local state, and writes are appended to the log. Writes are
 //! validated locally against the same inputs that the leader's scheduler uses, and then committed with a
 //! compare-and-set so that concurrent changes are detected.
 
@@ -21,6 +21,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use outpost_call::link::external::ExternalModules;
+use outpost_cluster::{LeaseView, ProposeError, view};
 use outpost_core::config::parse_external_address;
 use outpost_placement::{
     Assignment, AssignmentChange, Command, Document, Format, Hosting, HostingKind, JobChange, KindName,
@@ -34,8 +35,8 @@ use outpost_proto::{
         DeliveriesResponse, DeliveryFilter, DescribeRequest, DescribeResponse, DrainRequest, EntitiesRequest,
         EntitiesResponse, EventsRequest, ExplainRequest, ExplainResponse, HistoryRequest, HistoryResponse, MoveRequest,
         PinRequest, PlanRequest, PlanResponse, PutEntitiesRequest, PutEntitiesResponse, RemoveNodeRequest,
-        RollbackRequest, RunJobRequest, ScaleRequest, SetVotersRequest, SplitRequest, SplitResponse, TopRequest,
-        TopResponse, TrafficRequest, TrafficResponse, TreeRequest, TreeResponse, UnpinRequest, WatchRequest,
+        RollbackRequest, RunJobRequest, ScaleRequest, SplitRequest, SplitResponse, TopRequest, TopResponse,
+        TrafficRequest, TrafficResponse, TreeRequest, TreeResponse, UnpinRequest, WatchRequest,
         admin_server::{Admin, AdminServer},
         change_deliveries_request::Action,
     },
@@ -43,7 +44,6 @@ use outpost_proto::{
     id::{Incarnation, ModuleName, NodeId, Timestamp},
     shard::abbreviate,
 };
-use outpost_raft::{LeaseView, ProposeError, view};
 use outpost_security::{Operator, OperatorDenial};
 use tokio::time::sleep;
 use tonic::{Request, Response, Status};
@@ -105,6 +105,11 @@ impl AdminService {
         Arc::clone(&self.view.log.state().borrow())
     }
 
+    /// Returns the state to base a change on, which includes all changes that other nodes have acknowledged.
+    async fn latest_state(&self) -> Result<Arc<State>, AdminError> {
+        Ok(self.view.log.latest_state().await?)
+    }
+
     fn now(&self) -> Timestamp {
         self.view.log.clock().now()
     }
@@ -117,7 +122,7 @@ impl AdminService {
         f: impl FnOnce(&scheduler::SchedulingInfo<'_>) -> T,
     ) -> T {
         let members = Arc::clone(&self.view.members.borrow());
-        let lease_view = self.view.lease_view(state).for_operators(state, &members, &self.view.me);
+        let lease_view = self.view.log.lease_view(state).for_operators(state, &members, &self.view.me);
         let lease_view = LeaseView { applied_by_all: state.index, ..lease_view };
         f(&view::scheduling_info(state, spec, &members, &lease_view, &self.view.versions, self.now(), self.view.limits))
     }
@@ -327,7 +332,7 @@ impl AdminService {
         reason: String,
         edit: impl FnOnce(&State, Spec) -> Result<Document, AdminError>,
     ) -> Result<Response<Changed>, Status> {
-        let state = self.state();
+        let state = self.latest_state().await?;
         let (version, spec) = state.spec();
         if let Some(expected) = check_index
             && expected != version
@@ -342,7 +347,7 @@ impl AdminService {
         }
         let index =
             self.propose(operator, author, Command::SetSpec { expect: version, spec: document.spec, reason }).await?;
-        Ok(self.respond_to_change(index, Changed { index, placement: version + 1, changed: true }))
+        Ok(Response::new(Changed { index, placement: version + 1, changed: true }))
     }
 
     /// Waits for a move to finish after a request to abort it has been committed at log index `index`.
@@ -370,18 +375,7 @@ impl AdminService {
     }
 
     fn changed(&self, index: u64) -> Response<Changed> {
-        self.respond_to_change(index, Changed { index, placement: self.state().spec().0, changed: true })
-    }
-
-    /// Creates the response for the log entry at `index`, with a warning if a diskless cluster has failed to save it.
-    fn respond_to_change<T>(&self, index: u64, message: T) -> Response<T> {
-        const UNSAVED: &str = "the change is in effect, but has not been saved to the store yet; it will be lost if all \
-                               nodes stop before they can reach the database again";
-        let mut response = Response::new(message);
-        if self.view.log.store_lease().is_some_and(|store_lease| store_lease.copied() < index) {
-            response.metadata_mut().insert("warning", tonic::metadata::MetadataValue::from_static(UNSAVED));
-        }
-        response
+        Response::new(Changed { index, placement: self.state().spec().0, changed: true })
     }
 
     fn unchanged(&self, state: &State) -> Response<Changed> {
@@ -390,7 +384,7 @@ impl AdminService {
 }
 
 fn ended() -> AdminError {
-    ProposeError::Ended("the node is shutting down".to_owned()).into()
+    ProposeError::Stopped.into()
 }
 
 /// Returns the operator that [`guard`] authenticated for this request.
@@ -434,7 +428,7 @@ fn audit_entry(command: &Command) -> (&'static str, String) {
         Command::Drain { node, reason, .. } => ("drain", with_reason(node.to_string(), reason)),
         Command::Cordon { node, cordoned } => (if *cordoned { "cordon" } else { "uncordon" }, node.to_string()),
         Command::Adopt { module, from } => ("adopt", format!("{module} from cluster {from}")),
-        Command::AdoptStore { id } => ("adopt", format!("store {id}")),
+        Command::AdoptStore => ("adopt", "the store".to_owned()),
         Command::Job { module, name, .. } => ("run", format!("job {name} of {module}")),
         Command::PauseMethod { method, reason, .. } => {
             ("deliveries-paused", with_reason(method.trim_start_matches('/').to_owned(), reason))
@@ -443,16 +437,16 @@ fn audit_entry(command: &Command) -> (&'static str, String) {
             ("deliveries-resumed", with_reason(method.trim_start_matches('/').to_owned(), reason))
         }
         Command::RemoveNode(node) => ("remove-node", node.to_string()),
-        Command::SetVoters { count: 0 } => ("voters", "set voter count to auto".to_owned()),
-        Command::SetVoters { count } => ("voters", format!("set voter count to {count}")),
         // These commands are never issued by operators.
         Command::CreateCluster { .. }
         | Command::Register(_)
         | Command::PassStateCheck(_)
         | Command::Leave(_)
         | Command::Expire(_)
-        | Command::ReportStore { .. }
-        | Command::RejectStoreCopy { .. }
+        | Command::ChangeStore { .. }
+        | Command::RecoverStore { .. }
+        | Command::AbandonStore { .. }
+        | Command::FollowStore { .. }
         | Command::ReportStoreLoss { .. }
         | Command::Notice(_) => ("other", String::new()),
     }
@@ -651,7 +645,7 @@ impl Admin for AdminService {
 
     async fn plan(&self, request: Request<PlanRequest>) -> Result<Response<PlanResponse>, Status> {
         let document = parse(request.into_inner().document)?;
-        let state = self.state();
+        let state = self.latest_state().await?;
         let (version, spec) = state.spec();
         self.check(&state, &document)?;
         let members = Arc::clone(&self.view.members.borrow());
@@ -757,7 +751,7 @@ impl Admin for AdminService {
         let operator = operator(&request)?;
         let request = request.into_inner();
         let MoveRequest { module, node, check_index, author, .. } = request.clone();
-        let state = self.state();
+        let state = self.latest_state().await?;
         let (module, declared) = self.shard(&state, &module)?;
         operator.may_change(&module).map_err(AdminError::Forbidden)?;
         if let Some((expected, current)) = check_index.zip(state.assignments.get(&module).map(|it| it.version))
@@ -787,20 +781,13 @@ impl Admin for AdminService {
     async fn abort_move(&self, request: Request<AbortMoveRequest>) -> Result<Response<Changed>, Status> {
         let operator = operator(&request)?;
         let AbortMoveRequest { module, mut move_id, author, reason } = request.into_inner();
-        let mut states = self.view.log.state();
         let mut already_proposed = false;
-        let mut may_be_behind = true;
         loop {
-            let state = Arc::clone(&states.borrow_and_update());
+            let state = self.latest_state().await?;
             let (module, _) = self.shard(&state, &module)?;
             operator.may_change(&module).map_err(AdminError::Forbidden)?;
             let assignment = state.assignments.get(&module);
-            // The move may have been started through another node, and our copy of the log may not include it yet.
-            let ahead = may_be_behind && move_id > state.index;
             let expect = match assignment.and_then(Assignment::movement) {
-                // Propose a version that is certain to be rejected. The rejection carries the current version, and once
-                // we have caught up to it we know whether the move exists.
-                _ if ahead => u64::MAX,
                 // An ID of 0 means the current move. Remember its ID so that a retry can't abort a later move.
                 Some(moving) if move_id == 0 || move_id == moving.id => {
                     move_id = moving.id;
@@ -830,17 +817,9 @@ impl Admin for AdminService {
                     self.wait_for_abort(&module, move_id, index).await?;
                     return Ok(self.changed(index));
                 }
-                // The assignment changed concurrently, so catch up and try again. Either the target became ready (in
-                // which case the move can still be aborted), or an earlier abort succeeded and its response was lost,
-                // or the move does not exist.
-                Err(AdminError::CommandRejected(Rejection::AssignmentChanged { current, .. })) => {
-                    let caught_up = states.wait_for(|state| {
-                        state.assignments.get(&module).is_none_or(|assignment| assignment.version >= current)
-                    });
-                    caught_up.await.map_err(|_| ended())?;
-                    already_proposed = !ahead && current > expect;
-                    may_be_behind = false;
-                }
+                // The assignment changed concurrently. Either the target became ready, in which case the move can still
+                // be aborted, or the move has ended.
+                Err(AdminError::CommandRejected(Rejection::AssignmentChanged { .. })) => already_proposed = true,
                 Err(error) => return Err(error.into()),
             }
         }
@@ -849,7 +828,7 @@ impl Admin for AdminService {
     async fn drain(&self, request: Request<DrainRequest>) -> Result<Response<Changed>, Status> {
         let operator = unrestricted_operator(&request)?;
         let DrainRequest { node, author, reason, discard_state } = request.into_inner();
-        let state = self.state();
+        let state = self.latest_state().await?;
         let node = self.node(&state, &node)?;
         let known = &state.nodes[&node];
         // Repeating a drain is a no-op, unless the new request additionally allows state to be discarded.
@@ -872,7 +851,7 @@ impl Admin for AdminService {
     async fn cordon(&self, request: Request<CordonRequest>) -> Result<Response<Changed>, Status> {
         let operator = unrestricted_operator(&request)?;
         let CordonRequest { node, cordoned, author } = request.into_inner();
-        let state = self.state();
+        let state = self.latest_state().await?;
         let node = self.node(&state, &node)?;
         let known = &state.nodes[&node];
         // Uncordoning also ends a drain, so it is not a no-op for a node that is draining.
@@ -885,9 +864,9 @@ impl Admin for AdminService {
     async fn remove_node(&self, request: Request<RemoveNodeRequest>) -> Result<Response<Changed>, Status> {
         let operator = unrestricted_operator(&request)?;
         let RemoveNodeRequest { node, author } = request.into_inner();
-        let state = self.state();
+        let state = self.latest_state().await?;
         let node = self.node(&state, &node)?;
-        let lease_view = self.view.lease_view(&state);
+        let lease_view = self.view.log.lease_view(&state);
         // Gossip can still report a node as alive for a short time after it has exited.
         let gone = state.nodes[&node].left
             || state.incarnation(&node).is_some_and(|incarnation: Incarnation| lease_view.ended.contains(&incarnation));
@@ -901,7 +880,7 @@ impl Admin for AdminService {
     async fn adopt(&self, request: Request<AdoptRequest>) -> Result<Response<Changed>, Status> {
         let operator = operator(&request)?;
         let AdoptRequest { module, from, author } = request.into_inner();
-        let state = self.state();
+        let state = self.latest_state().await?;
         let module = self.module_for(&operator, &state, &module)?;
         if !OwnershipClaim::is_owner(&from) {
             return Err(AdminError::InvalidClusterId(from).into());
@@ -915,12 +894,13 @@ impl Admin for AdminService {
 
     async fn adopt_store(&self, request: Request<AdoptStoreRequest>) -> Result<Response<Changed>, Status> {
         let operator = unrestricted_operator(&request)?;
-        let AdoptStoreRequest { id, author } = request.into_inner();
-        let state = self.state();
-        if state.store.as_ref().is_some_and(|store| store.id == id || store.instance == id) {
+        let AdoptStoreRequest { author } = request.into_inner();
+        let state = self.latest_state().await?;
+        let lineage = &state.store.lineage;
+        if state.store.abandoned.is_none() && lineage.replaced.len() == lineage.ancestors.len() {
             return Ok(self.unchanged(&state));
         }
-        self.execute(&operator, author, Command::AdoptStore { id }).await
+        self.execute(&operator, author, Command::AdoptStore).await
     }
 
     async fn change_deliveries(
@@ -961,7 +941,8 @@ impl Admin for AdminService {
     async fn run_job(&self, request: Request<RunJobRequest>) -> Result<Response<Changed>, Status> {
         let operator = operator(&request)?;
         let RunJobRequest { module, name, author } = request.into_inner();
-        let module = self.module_for(&operator, &self.state(), &module)?;
+        let state = self.latest_state().await?;
+        let module = self.module_for(&operator, &state, &module)?;
         self.execute(&operator, author, Command::Job { module, name, change: JobChange::Request }).await
     }
 
@@ -971,14 +952,5 @@ impl Admin for AdminService {
             previous: state.audit.previous.clone(),
             entries: state.audit.entries().collect(),
         }))
-    }
-
-    async fn set_voters(&self, request: Request<SetVotersRequest>) -> Result<Response<Changed>, Status> {
-        let operator = unrestricted_operator(&request)?;
-        let SetVotersRequest { count, author } = request.into_inner();
-        if !matches!(count, 0 | 1 | 3 | 5) {
-            return Err(AdminError::InvalidVoterCount(count).into());
-        }
-        self.execute(&operator, author, Command::SetVoters { count }).await
     }
 }

@@ -5,13 +5,9 @@
 //! Probes are read-only and return only a short status message, so they require neither TLS nor authentication.
 //!
 //! **Invariant:** liveness never depends on other nodes or on startup progress, because restarting the node would not
-//! help. The one exception is a permanently lost cluster, where a restart is the way to recover.
+//! help. Once a node is ready, losing its peers or the store does not make it unready (INV-33).
 
-use std::{
-    future::ready,
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{future::ready, sync::Arc, time::Duration};
 
 use http::{Method, StatusCode, request::Parts};
 use outpost_core::machine::TcpListener;
@@ -30,22 +26,14 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The lifecycle phase of a node, as reported by the health probes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodePhase {
-    /// The node is discovering its cluster or waiting for one to be created.
+    /// The node is connecting to the store and registering with its cluster.
     Joining,
-    /// The node will take over from one that it cannot reach, as soon as it receives a request.
-    Standby,
     /// The node has joined its cluster and is starting its initial modules.
     Starting,
-    /// The node is accepting calls, but the cluster has too few voters for its size.
-    AwaitingVoters,
     /// The node has a routing table and is accepting calls.
     Serving,
     /// A module that is still hosted on this node keeps failing here, but is healthier on another node.
     Failing,
-    /// The node's cluster is permanently lost.
-    ClusterLost {
-        restart_helps: bool,
-    },
     Stopping,
 }
 
@@ -55,10 +43,8 @@ impl NodePhase {
         match self {
             Self::Joining => Some("the node has not joined its cluster yet\n"),
             Self::Starting => Some("the node's modules are starting\n"),
-            Self::AwaitingVoters => Some("waiting for the cluster to add voters; see `outpost cluster voters`\n"),
             Self::Failing => Some("a module is failing repeatedly on this node; see `outpost module tree`\n"),
-            Self::Standby | Self::Serving => None,
-            Self::ClusterLost { .. } => Some("the cluster's placement log has been lost; see `outpost status`\n"),
+            Self::Serving => None,
             Self::Stopping => Some("shutting down\n"),
         }
     }
@@ -79,13 +65,12 @@ fn readiness_problem(node_info: &NodeInfo, tls: &NodeTls) -> Option<String> {
     if tls.is_invalid() {
         return Some("this node's certificate has expired; renew `trust.certificate`\n".to_owned());
     }
-    if node_info.is_isolated.load(Relaxed) {
-        return Some("this node cannot reach the rest of its cluster\n".to_owned());
-    }
     if node_info.state_check_passed.get().is_some() {
         return node_info.unready.lock().as_ref().map(|unready| match &unready.module {
             Some(module) => format!("module `{module}` has not started on this node; see `outpost status`\n"),
-            None => "this node cannot use the cluster's store; see `outpost status`\n".to_owned(),
+            None => {
+                "this node cannot use the cluster's store or reach its other nodes; see `outpost status`\n".to_owned()
+            }
         });
     }
     let modules = names(node_info.unreadable().map(|supervisor| supervisor.module()));
@@ -97,16 +82,7 @@ fn readiness_problem(node_info: &NodeInfo, tls: &NodeTls) -> Option<String> {
 
 fn respond(method: &Method, path: &str, phase: NodePhase, readiness_problem: Option<String>) -> PlainResponse {
     match (method, path) {
-        (&Method::GET | &Method::HEAD, "/livez") => match phase {
-            NodePhase::ClusterLost { restart_helps: true } => {
-                PlainResponse::text(StatusCode::SERVICE_UNAVAILABLE, phase.unready().unwrap_or_default())
-            }
-            _ => PlainResponse::text(StatusCode::OK, "ok\n"),
-        },
-        // The remaining checks need a cluster, which a standby will only have after it has been sent traffic.
-        (&Method::GET | &Method::HEAD, "/readyz") if phase == NodePhase::Standby => {
-            PlainResponse::text(StatusCode::OK, "standing by\n")
-        }
+        (&Method::GET | &Method::HEAD, "/livez") => PlainResponse::text(StatusCode::OK, "ok\n"),
         (&Method::GET | &Method::HEAD, "/readyz") => match phase.unready().map(str::to_owned).or(readiness_problem) {
             None => PlainResponse::text(StatusCode::OK, "ok\n"),
             Some(reason) => PlainResponse::text(StatusCode::SERVICE_UNAVAILABLE, reason),
@@ -124,25 +100,10 @@ mod tests {
 
     #[test]
     fn liveness_and_readiness_depend_on_the_phase() {
-        for phase in [
-            NodePhase::Joining,
-            NodePhase::Starting,
-            NodePhase::AwaitingVoters,
-            NodePhase::Serving,
-            NodePhase::Stopping,
-        ] {
+        for phase in [NodePhase::Joining, NodePhase::Starting, NodePhase::Serving, NodePhase::Stopping] {
             let ready = if phase == NodePhase::Serving { 200 } else { 503 };
             assert_eq!(respond(&Method::GET, "/livez", phase, None).status, 200, "{phase:?}");
             assert_eq!(respond(&Method::GET, "/readyz", phase, None).status, ready, "{phase:?}");
-        }
-        for (restart_helps, alive) in [(true, 503), (false, 200)] {
-            let phase = NodePhase::ClusterLost { restart_helps };
-            assert_eq!(
-                respond(&Method::GET, "/livez", phase, None).status,
-                alive,
-                "liveness should fail only if a restart would help"
-            );
-            assert_eq!(respond(&Method::GET, "/readyz", phase, None).status, 503);
         }
         assert_eq!(respond(&Method::POST, "/livez", NodePhase::Serving, None).status, 405);
         assert_eq!(respond(&Method::GET, "/", NodePhase::Serving, None).status, 404);

@@ -17,7 +17,6 @@ mod forwarded;
 mod frontend;
 mod head_timer;
 pub(crate) mod idle_stream;
-mod incoming;
 pub mod intake;
 pub mod json;
 mod message_buffer;
@@ -36,7 +35,11 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost_core::{config::IngressSettings, debug_fields, machine::Runtimes};
+use outpost_core::{
+    config::IngressSettings,
+    debug_fields,
+    machine::{Runtimes, TcpListener},
+};
 use outpost_security::Acceptor;
 use parking_lot::Mutex;
 use tokio::{task::JoinSet, time::Instant};
@@ -45,7 +48,6 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use client_admission::accept;
 use connection::ConnectionContext;
 pub use frontend::Frontend;
-pub use incoming::Incoming;
 pub use intake::Intake;
 
 /// How long all connections must be idle, with no calls in flight, before graceful shutdown closes them.
@@ -79,14 +81,13 @@ impl IngressServer {
     /// If `runtimes` is provided, the current runtime must be the control runtime. Each connection starts there and
     /// moves to the worker runtime on its first non-control request.
     pub fn start(
-        incoming: impl Into<Incoming>,
+        listener: TcpListener,
         tls: Option<Acceptor>,
         frontend: Frontend,
         settings: &IngressSettings,
         runtimes: Option<Runtimes>,
     ) -> Self {
-        let incoming = incoming.into();
-        let address = incoming.listener.local_addr().expect("a bound listener always has a local address");
+        let address = listener.local_addr().expect("a bound listener always has a local address");
         let stopping = CancellationToken::new();
         let abort = CancellationToken::new();
         let abort_proxied = CancellationToken::new();
@@ -106,7 +107,7 @@ impl IngressServer {
             runtimes,
         });
         let mut running = JoinSet::new();
-        running.spawn(accept(incoming, connection, Arc::clone(&connections), stopping.clone()).boxed());
+        running.spawn(accept(listener, connection, Arc::clone(&connections), stopping.clone()).boxed());
         Self { address, connections, io_count, frontend, stopping, abort, abort_proxied, long_lived, running }
     }
 

@@ -5,7 +5,7 @@
 //! proposals to the placement log.
 //!
 //! This is an internal crate of `outpost-rs`, and has no stable API.
-//! It may use `outpost-module`, `outpost-raft` and the crates below them, but not entities.
+//! It may use `outpost-module`, `outpost-cluster` and the crates below them, but not entities.
 
 #![allow(
     missing_docs,
@@ -31,7 +31,7 @@ pub(crate) mod view;
 pub use grpc_health::GrpcHealth;
 pub use health::NodePhase;
 pub use ingress::{
-    Frontend, Incoming, IngressServer, Intake,
+    Frontend, IngressServer, Intake,
     web::{WebRoute, sockets::SocketTracker},
 };
 pub use metrics::Telemetry;

@@ -53,7 +53,6 @@ use outpost_proto::{
     codes::NAMES,
     id::{ModuleName, Timestamp},
 };
-use outpost_raft::RaftRole;
 use outpost_security::{Acceptor, DatagramStats, GossipKeys, NodeTls, Reloadable, TrustSummary};
 use outpost_store::node_store::NodeStore;
 use prometheus_client::{
@@ -207,7 +206,7 @@ impl Telemetry {
         )?;
         let descriptor = MetricDescriptor(
             "joined",
-            "Whether this node has joined its cluster since startup (0 while waiting for peers or a quorum).",
+            "Whether this node has joined its cluster since startup (0 while waiting for the store).",
         );
         page.flag(descriptor, self.joined.get().is_some())?;
         let descriptor = MetricDescriptor("ingress_connections", "Number of open client connections.");
@@ -402,29 +401,14 @@ impl Telemetry {
 impl ClusterSources {
     fn placement(&self, page: &mut MetricsEncoder<'_>) -> fmt::Result {
         let cluster = cluster_status(&self.view);
-        let role = self.view.log.leadership().borrow().role;
-        page.flag(
-            MetricDescriptor("placement_leader", "Whether this node is the Raft leader."),
-            role == RaftRole::Leader,
-        )?;
-        let is_voter = matches!(role, RaftRole::Leader | RaftRole::Voter);
-        page.flag(MetricDescriptor("placement_voter", "Whether this node is a Raft voter."), is_voter)?;
+        let descriptor =
+            MetricDescriptor("placement_leader", "Whether this node is the leader, which runs the scheduler.");
+        page.flag(descriptor, cluster.leader == cluster.seen_by)?;
         let descriptor = MetricDescriptor(
             "placement_has_leader",
-            "Whether this node sees a live Raft leader. Without one, moves and failover are blocked.",
+            "Whether this node knows a leader, which requires the store. Without one, moves and failover are blocked.",
         );
         page.flag(descriptor, !cluster.leader.is_empty())?;
-        page.gauge(
-            MetricDescriptor(
-                "placement_voters",
-                "Number of Raft voters by state, as seen by this node. A majority must be reachable.",
-            ),
-            count_by("state", ["leader", "follower", "unreachable"], cluster.voters.iter().map(|voter| &*voter.state)),
-        )?;
-        page.gauge(
-            MetricDescriptor("placement_term", "Current Raft term, which increases with each leader election."),
-            [([], cluster.term)],
-        )?;
         let descriptor =
             MetricDescriptor("placement_applied_index", "Index of the last placement log entry applied by this node.");
         page.gauge(descriptor, [([], cluster.index)])?;

@@ -5,7 +5,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
 };
 
@@ -14,14 +14,13 @@ use outpost_call::{
     host::entity_admin::StoreAdmin,
     supervision::{Problem, Supervisor},
 };
-use outpost_cluster::{InstanceReport, InstanceStage, Members, NotReadyReason};
+use outpost_cluster::{InstanceReport, InstanceStage, Log, Members, NotReadyReason};
 use outpost_core::machine::clock;
-use outpost_placement::{CompatChecker, MoveLimits, State};
+use outpost_placement::{CompatChecker, MoveLimits};
 use outpost_proto::{
     admin::v1::{self as admin, DescribeResponse},
     id::{ModuleName, NodeId, Timestamp},
 };
-use outpost_raft::{LeaseView, Log, leader};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::task::TaskTracker;
@@ -48,8 +47,6 @@ pub struct NodeInfo {
     pub state_check_passed: OnceLock<()>,
     /// The reason this node is not ready to replace an existing node, if any.
     pub unready: Mutex<Option<NotReadyReason>>,
-    /// Whether the store shows that the cluster is running, while this node can't get a lease from it.
-    pub is_isolated: AtomicBool,
 }
 
 /// Metadata about a registered module, as exposed by the admin API.
@@ -93,7 +90,6 @@ impl NodeInfo {
             stopping: OnceLock::new(),
             state_check_passed: OnceLock::new(),
             unready: Mutex::default(),
-            is_isolated: AtomicBool::new(false),
         }
     }
 
@@ -230,11 +226,4 @@ pub struct ClusterHandle {
     pub members: watch::Receiver<Arc<Members>>,
     pub limits: MoveLimits,
     pub versions: Arc<CompatChecker>,
-}
-
-impl ClusterHandle {
-    /// Returns the leader's view of node leases, which is empty if this node is not the leader.
-    pub fn lease_view(&self, state: &State) -> LeaseView {
-        leader::lease_view(&self.log, state)
-    }
 }

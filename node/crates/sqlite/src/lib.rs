@@ -1,7 +1,7 @@
 //! The SQLite storage engine, which uses a write-ahead log that is fsynced on every commit.
 //!
-//! All writes go through a single connection, so they are queued in order rather than competing for the file lock.
-//! Loads and scans each have their own connection, and range reads have several.
+//! All writes to entities go through a single connection, so they are queued in order rather than competing for the file
+//! lock. Loads, scans and coordination each have their own connection, and range reads have several.
 //!
 //! This is an internal crate of `outpost-rs`, and has no stable API.
 //! It may use `outpost-store` and `outpost-core`.
@@ -15,10 +15,10 @@
 )]
 
 #[cfg(test)]
-mod cluster_record_tests;
-#[cfg(test)]
 mod migration_tests;
 mod ordered;
+#[cfg(test)]
+mod placement_log_tests;
 #[cfg(outpost_simulation)]
 pub mod simulated;
 #[cfg(test)]
@@ -50,6 +50,7 @@ use outpost_store::{
     },
     entry::{EntryId, OutboxEntry, OutboxReport, REPLY_LANE},
     pacing::Pace,
+    placement_log::LogScript,
     range_read::{RangePage, RangeRead},
 };
 use rusqlite::{
@@ -74,6 +75,8 @@ pub struct SqliteEngine {
     loads: LazyFileConnection,
     reads: [LazyFileConnection; Pace::RANGE_READS.depth],
     scans: LazyFileConnection,
+    /// The connection for leases, which must not wait for a task on a blocked worker thread (INV-9).
+    coordination: LazyFileConnection,
 }
 
 #[derive(Debug)]
@@ -98,10 +101,18 @@ impl SqliteEngine {
                 loads: Arc::clone(shared),
                 reads: array::from_fn(|_| Arc::clone(shared)),
                 scans: Arc::clone(shared),
+                coordination: Arc::clone(shared),
                 writes,
             };
         }
-        Self { file, writes, loads: Arc::default(), reads: Default::default(), scans: Arc::default() }
+        Self {
+            file,
+            writes,
+            loads: Arc::default(),
+            reads: Default::default(),
+            scans: Arc::default(),
+            coordination: Arc::default(),
+        }
     }
 
     /// Gives the simulation direct access to the database.
@@ -399,6 +410,20 @@ impl StoreEngine for SqliteEngine {
     async fn update(&self, Statement { sql: text, values, after, .. }: Statement) -> Result<u64, StoreError> {
         self.transact_after(after, &self.writes, TransactionBehavior::Immediate, move |sql| update(sql, text, values))
             .await
+    }
+
+    async fn coordinate(&self, LogScript { writes, read }: LogScript) -> Result<Vec<String>, StoreError> {
+        let behavior = if writes.is_empty() { TransactionBehavior::Deferred } else { TransactionBehavior::Immediate };
+        // A file has no standby, so a new instance is the result of moving or restoring it.
+        let timeline = if self.file.is_some() { "'file'" } else { "''" };
+        let rows = self.transact(&self.coordination, behavior, move |sql, instance| {
+            let instance = format!("'{instance}'");
+            let resolve =
+                |text: &str| text.replace("outpost_instance()", &instance).replace("outpost_timeline()", timeline);
+            sql.execute_batch(&resolve(&writes.join("; ")))?;
+            sql.prepare(&resolve(&read))?.query_map((), |row| row.get(0))?.collect()
+        });
+        rows.await
     }
 
     async fn commit(&self, batch: Arc<WriteBatch>) -> Result<CommitResult, StoreError> {

@@ -18,6 +18,7 @@ use outpost_store::{
     dialect::Dialect,
     engine::{Columns, EntityLookup, LookupResult, Statement, StatementKind, StoreEngine, StoreError},
     entry::DEAD_LETTER,
+    placement_log::LogScript,
     range_read::{RangePage, RangeRead},
 };
 use rusqlite::{Connection, params_from_iter, types::Value};
@@ -27,20 +28,26 @@ use crate::SqliteEngine;
 
 /// The `store.url` that selects the shared simulated store.
 pub const STORE: &str = "simulated:";
+const COORDINATION_TABLES: [&str; 3] = ["outpost_cluster", "outpost_log", "outpost_leases"];
 
 thread_local! {
     static DATABASE: Arc<SqliteEngine> = Arc::new(SqliteEngine::new(None));
     static IS_DISTURBED: Cell<bool> = const { Cell::new(false) };
     static IS_DOWN: Cell<bool> = const { Cell::new(false) };
-    /// Batches that are still in transit even though their senders have stopped waiting for a response.
-    static LATE: RefCell<Vec<Arc<WriteBatch>>> = RefCell::default();
+    static LATE: RefCell<Vec<LateWrite>> = RefCell::default();
     /// Number of failovers and restores so far. Each of them closes all connections.
     static RESTARTS: Cell<u64> = const { Cell::new(0) };
     /// Position of each writer's last confirmed batch that changed an entity, since the last restore.
     static LAST_CHANGES: RefCell<BTreeMap<String, BatchPosition>> = RefCell::default();
 }
 
-/// Enables or disables fault injection, which drops requests and responses and delivers batches late.
+/// A request that is still in transit even though its sender has stopped waiting for a response.
+enum LateWrite {
+    Batch(Arc<WriteBatch>),
+    Coordination(LogScript),
+}
+
+/// Enables or disables fault injection, which drops requests and responses and delivers writes late.
 pub fn disturb_store(is_disturbed: bool) {
     IS_DISTURBED.set(is_disturbed);
 }
@@ -67,12 +74,24 @@ impl StoreSnapshot {
         with_connection(Self::read)
     }
 
-    /// Rolls the store back to this snapshot without changing its instance. Requests in flight fail.
+    /// Replaces the store with a new instance that contains this snapshot. Requests in flight fail.
     ///
     /// Returns the node name and generation of every process that had a confirmed change to an entity discarded. Must
     /// not be called while any node is running.
     #[must_use]
-    pub fn restore(self) -> Vec<(String, u64)> {
+    pub fn restore_in_new_instance(self) -> Vec<(String, u64)> {
+        fail_over_store();
+        self.restore()
+    }
+
+    /// Like [`Self::restore_in_new_instance`], but keeps the instance, the placement log and the leases.
+    #[must_use]
+    pub fn restore_data(mut self) -> Vec<(String, u64)> {
+        self.0.retain(|table, _| !COORDINATION_TABLES.contains(&table.as_str()));
+        self.restore()
+    }
+
+    fn restore(self) -> Vec<(String, u64)> {
         RESTARTS.set(RESTARTS.get() + 1);
         // No request to a real database remains in transit for as long as a restore takes.
         LATE.with_borrow_mut(Vec::clear);
@@ -125,6 +144,13 @@ pub fn with_connection<T>(work: impl FnOnce(&Connection) -> rusqlite::Result<T>)
 #[must_use]
 pub fn outbox_len() -> i64 {
     with_connection(|sql| sql.query_one("SELECT count(*) FROM outpost_outbox", (), |row| row.get::<_, i64>(0)))
+}
+
+/// Returns the index of the last entry in the placement log. Must not be called while any node is running.
+#[must_use]
+pub fn last_log_index() -> u64 {
+    with_connection(|sql| sql.query_one("SELECT position FROM outpost_cluster", (), |row| row.get::<_, i64>(0)))
+        .cast_unsigned()
 }
 
 /// Returns `true` if the node that owns `store` has noticed every failover and restore that affects it.
@@ -267,12 +293,21 @@ pub fn has_applied_change(batch: &WriteBatch, committed: &CommitResult) -> bool 
     changes.any(|(index, (token_index, _))| committed.held[*token_index] && !committed.skipped.contains_key(&index))
 }
 
+/// Holds a write back, and then either drops the connection or hangs until the node times out.
+async fn delay(write: LateWrite) -> StoreError {
+    LATE.with_borrow_mut(|late| late.push(write));
+    if rand::random_bool(0.5) {
+        std::future::pending::<()>().await;
+    }
+    connection_error()
+}
+
 impl FaultyEngine {
     async fn send<T>(&self, request: impl Future<Output = Result<T, StoreError>>) -> Result<T, StoreError> {
         let restarts = RESTARTS.get();
         sleep(machine().disk()).await;
-        // This also happens during an outage, so a batch can land just before a failover.
-        self.deliver_late_batches().await;
+        // This also happens during an outage, so a write can land just before a failover.
+        self.deliver_late_writes().await;
         // A partition either rejects a request or drops it silently.
         if !machine().reaches_store() && rand::random_bool(0.5) {
             std::future::pending::<()>().await;
@@ -284,14 +319,18 @@ impl FaultyEngine {
         if !is_connected(restarts) || should_inject_fault() { Err(connection_error()) } else { response }
     }
 
-    async fn deliver_late_batches(&self) {
+    async fn deliver_late_writes(&self) {
         let restarts = RESTARTS.get();
-        let arrived: Vec<Arc<WriteBatch>> =
+        let arrived: Vec<LateWrite> =
             LATE.with_borrow_mut(|late| late.extract_if(.., |_| rand::random_ratio(1, 4)).collect());
-        for batch in arrived {
-            if RESTARTS.get() == restarts {
-                // The sender is no longer waiting for the result.
-                let _ = self.0.commit(batch).await;
+        for write in arrived {
+            if RESTARTS.get() != restarts {
+                return;
+            }
+            // The sender is no longer waiting for the result.
+            match write {
+                LateWrite::Batch(batch) => drop(self.0.commit(batch).await),
+                LateWrite::Coordination(script) => drop(self.0.coordinate(script).await),
             }
         }
     }
@@ -352,14 +391,16 @@ impl StoreEngine for FaultyEngine {
         self.send(self.0.load(after, lookups)).await
     }
 
+    async fn coordinate(&self, script: LogScript) -> Result<Vec<String>, StoreError> {
+        if !script.writes.is_empty() && is_connected(RESTARTS.get()) && should_inject_fault() {
+            return Err(delay(LateWrite::Coordination(script)).await);
+        }
+        self.send(self.0.coordinate(script)).await
+    }
+
     async fn commit(&self, batch: Arc<WriteBatch>) -> Result<CommitResult, StoreError> {
         if is_connected(RESTARTS.get()) && should_inject_fault() {
-            LATE.with_borrow_mut(|late| late.push(batch));
-            // Either drop the connection, or hang until the node times out.
-            if rand::random_bool(0.5) {
-                std::future::pending::<()>().await;
-            }
-            return Err(connection_error());
+            return Err(delay(LateWrite::Batch(batch)).await);
         }
         let committed = self.send(self.0.commit(Arc::clone(&batch))).await?;
         if has_applied_change(&batch, &committed) {

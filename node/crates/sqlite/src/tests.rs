@@ -14,6 +14,7 @@ use outpost_store::{
     expiry::{ExpiryStatus, ResponseExpiry},
     fence::{Claimant, FenceClaim},
     node_store::NodeStore,
+    placement_log::LogScript,
     range_read::{RangePage, RangeRead},
     shard_store::ShardStore,
 };
@@ -85,6 +86,10 @@ impl StoreEngine for WithholdingEngine {
         self.sqlite.load(after, lookups).await
     }
 
+    async fn coordinate(&self, script: LogScript) -> Result<Vec<String>, StoreError> {
+        self.sqlite.coordinate(script).await
+    }
+
     async fn commit(&self, batch: Arc<WriteBatch>) -> Result<CommitResult, StoreError> {
         if !batch.changes.iter().any(|(_, change)| change.row == row("late")) {
             return self.sqlite.commit(batch).await;
@@ -119,8 +124,7 @@ async fn with_store(test: impl AsyncFnOnce(&Arc<NodeStore>, &WithholdingEngine))
         has_withheld: Notify::new(),
     });
     let node = Arc::new(NodeStore::new(database(Arc::clone(&engine) as _), &Settings::default()));
-    node.connect().await.unwrap();
-    node.set_agreed(node.condition().borrow().identity.clone());
+    node.set_agreed(Some(node.database.identify().await.unwrap()));
     let me = Incarnation { node: NodeId::parse("n1").unwrap(), generation: 1 };
     tokio::select! {
         () = node.run("blue", &me, ClusterClock::with_skew(Arc::default())) => {}
@@ -130,10 +134,9 @@ async fn with_store(test: impl AsyncFnOnce(&Arc<NodeStore>, &WithholdingEngine))
 
 async fn owner(node: &Arc<NodeStore>, epoch: u64) -> ShardStore {
     let shard = ShardStore::new(Arc::clone(node), ModuleName::parse("cart").unwrap());
-    let id = node.condition().borrow().identity.clone().unwrap().id;
     let claimant = Claimant { owner: "blue".to_owned(), replaces: Vec::new(), holder: "n1".to_owned() };
     let claim = FenceClaim { shard: ModuleName::parse("cart").unwrap(), epoch, claimant };
-    shard.raise(Some(&id), claim, HashRange::ALL, &[], false).await.unwrap();
+    shard.raise(claim, HashRange::ALL, &[], false).await.unwrap();
     shard
 }
 

@@ -38,7 +38,7 @@ pub(crate) struct Committer {
 struct CommitterState {
     /// Position of the most recent attempt.
     sent: BatchPosition,
-    /// The last batch that the store confirmed, possibly before the node restarted.
+    /// The last batch that the store confirmed.
     confirmed: Option<CommitMarker>,
     /// Whether the store has been checked against `confirmed`. Cleared by every failure, since the next attempt may
     /// reach a different database.
@@ -55,11 +55,10 @@ impl Committer {
         agreed: watch::Receiver<Option<StoreIdentity>>,
         clock: ClusterClock,
         first: CommitMarker,
-        confirmed: Option<CommitMarker>,
     ) -> Self {
         let state = CommitterState {
             sent: first.position,
-            confirmed,
+            confirmed: None,
             is_verified: false,
             is_waiting: false,
             has_committed: false,
@@ -195,8 +194,7 @@ impl Committer {
         // This process never sent that position, so another process must be writing under the same name.
         if position > state.sent {
             return Err(StoreError::Rejected(format!(
-                "a newer process is writing to the store as `{}`; if it is using a copy of this node's data \
-                 directory, stop that process and restart this node",
+                "a newer process is writing to the store as `{}`; give each node a unique `node.name`",
                 self.writer
             )));
         }

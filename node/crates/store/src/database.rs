@@ -176,17 +176,22 @@ impl StoreDatabase {
         self.with_timeout(self.engine.register(writer.to_owned())).await
     }
 
+    /// Returns the number of migrations that have been applied, which is 0 for an empty database.
+    pub(crate) async fn schema_version(&self) -> Result<i64, StoreError> {
+        match (self.with_timeout(self.engine.schema_version()).await, self.engine.schema()) {
+            (Err(StoreError::Rejected(error)), Some(schema)) => {
+                let remedy = setup_remedy(schema);
+                Err(StoreError::Rejected(format!("{error}; to grant the missing privileges, {remedy}")))
+            }
+            (version, _) => version,
+        }
+    }
+
     /// Applies any missing migrations. A newer schema is fine, because migrations are additive.
     pub async fn migrate(&self, migrations: &[Migration]) -> Result<(), StoreError> {
         let latest = migrations.len() as i64;
         let schema = self.engine.schema();
-        let version = match (self.with_timeout(self.engine.schema_version()).await, schema) {
-            (Err(StoreError::Rejected(error)), Some(schema)) => {
-                let remedy = setup_remedy(schema);
-                return Err(StoreError::Rejected(format!("{error}; to grant the missing privileges, {remedy}")));
-            }
-            (version, _) => version?,
-        };
+        let version = self.schema_version().await?;
         if version >= latest {
             return Ok(());
         }

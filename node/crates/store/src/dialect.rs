@@ -65,7 +65,8 @@ impl Dialect {
     }
 
     /// Returns the statements that start a script which can delete the same rows as a concurrent one.
-    pub(crate) fn read_committed(self) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn read_committed(self) -> Vec<String> {
         match self {
             Self::Sqlite => Vec::new(),
             Self::Postgres => vec![READ_COMMITTED.to_owned(), "SET LOCAL lock_timeout = '2s'".to_owned()],

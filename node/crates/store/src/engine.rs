@@ -9,6 +9,7 @@ use crate::{
     batch::{BatchPosition, CallDigest, CommitMarker, CommitResult, FencingToken, Row, StoredResponse, WriteBatch},
     condition::StoreIdentity,
     dialect::Dialect,
+    placement_log::LogScript,
     range_read::{RangePage, RangeRead},
 };
 
@@ -38,7 +39,7 @@ pub enum StoreError {
     #[error(
         "the database was created by Outpost 0.2, whose schema this version cannot read, and has not been changed. \
          Start the old release of the application, and run `outpost entity export MODULE FILE` for each durable \
-         module. Then start this release with an empty database and data directory, and run `outpost entity import \
+         module. Then start this release with an empty database, and run `outpost entity import \
          MODULE FILE`. See \"Upgrading from 0.2\" in docs/store.md"
     )]
     Obsolete,
@@ -152,8 +153,6 @@ pub enum StatementKind {
     Background,
     /// Shard activations depend on the statement.
     Activation,
-    /// The statement accesses the cluster record, so the node's store lease depends on it.
-    ClusterRecord,
 }
 
 /// A database backend for the store.
@@ -222,6 +221,9 @@ pub trait StoreEngine: fmt::Debug + Send + Sync {
 
     /// Executes a write statement and returns the number of affected rows.
     async fn update(&self, statement: Statement) -> Result<u64, StoreError>;
+
+    /// Runs a script on the coordination tables and returns its rows. Leases depend on it, so it waits for no other request.
+    async fn coordinate(&self, script: LogScript) -> Result<Vec<String>, StoreError>;
 
     /// Commits a batch. Fails with [`StoreError::Stale`] if a later batch has been committed already.
     async fn commit(&self, batch: Arc<WriteBatch>) -> Result<CommitResult, StoreError>;

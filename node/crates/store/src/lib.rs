@@ -28,7 +28,6 @@
 )]
 
 pub mod batch;
-pub mod cluster_record;
 mod collections;
 mod committer;
 pub mod condition;
@@ -45,13 +44,13 @@ mod growth;
 pub mod index_stamps;
 pub mod indexes;
 mod maintenance;
-mod mark;
 mod measure;
 pub mod migrations;
 pub mod node_store;
 pub mod outbox;
 pub mod outbox_pages;
 pub mod pacing;
+pub mod placement_log;
 mod queue;
 pub mod range_read;
 pub mod scans;

@@ -2,10 +2,9 @@
 
 use std::{
     collections::BTreeSet,
-    path::PathBuf,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicU32, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -32,7 +31,6 @@ use crate::{
     fence::{self, FenceClaim},
     index_stamps::{self, StampUpdate, StoredStamps},
     maintenance::Maintenance,
-    mark,
     outbox_pages::{self, EntryPage, PageRequest},
     pacing::Pace,
     queue::{self, GroupQueue, GroupResults},
@@ -40,12 +38,10 @@ use crate::{
     tombstones::Tombstones,
 };
 
-/// Interval between health checks. An outage is reported once it has lasted this long.
+/// Interval between health checks in the cluster as a whole. An outage is reported once it has lasted this long.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between health checks during an outage, and between updates of the store's condition.
 const RECOVERY_INTERVAL: Duration = Duration::from_millis(250);
-/// Time that the engine gets to look for a promoted standby before the node vouches for its current database.
-const PRIMARY_SEARCH_TIME: Duration = Duration::from_millis(1500);
 
 /// Maximum number of range reads in a group.
 const READS_PER_GROUP: usize = 16;
@@ -65,8 +61,7 @@ pub struct NodeStore {
     condition: watch::Sender<StoreCondition>,
     /// The database that the cluster has agreed to use. The node commits to no other.
     agreed: watch::Sender<Option<StoreIdentity>>,
-    /// Whether health checks should write to the store as well as read from it.
-    probes_writes: AtomicBool,
+    cluster_size: AtomicU32,
     probe_now: Notify,
     pub commits: GroupQueue<WriteRequest, Option<SkipReason>>,
     pub loads: GroupQueue<EntityLookup, LookupResult>,
@@ -80,7 +75,6 @@ pub struct NodeStore {
     /// The ID of the cluster, preceded by an asterisk.
     future_modules: OnceLock<String>,
     committer: OnceCell<Committer>,
-    data_dir: Option<PathBuf>,
     dedupe_ttl: Duration,
     /// Modules whose outbox entries some node may deliver.
     senders: Mutex<BTreeSet<String>>,
@@ -91,7 +85,7 @@ impl NodeStore {
         Self {
             condition: watch::Sender::default(),
             agreed: watch::Sender::default(),
-            probes_writes: AtomicBool::new(false),
+            cluster_size: AtomicU32::new(1),
             probe_now: Notify::new(),
             commits: GroupQueue::new(database.timeout),
             loads: GroupQueue::new(database.timeout),
@@ -104,7 +98,6 @@ impl NodeStore {
             future_modules: OnceLock::new(),
             database,
             committer: OnceCell::new(),
-            data_dir: settings.node.data_dir.clone(),
             dedupe_ttl: settings.store.dedupe_ttl.get(),
             senders: Mutex::default(),
         }
@@ -124,37 +117,22 @@ impl NodeStore {
         self.condition.borrow().revision
     }
 
-    /// Makes a single attempt to connect and identify the store. If it fails, [`NodeStore::run`] keeps retrying.
-    ///
-    /// # Errors
-    /// Only returns [`StoreError::Obsolete`], which retrying cannot fix.
-    pub async fn connect(&self) -> Result<(), StoreError> {
-        match self.database.identify().await {
-            Ok(identity) => self.condition.send_modify(|condition| condition.set_identity(&identity)),
-            Err(StoreError::Obsolete) => return Err(StoreError::Obsolete),
-            Err(error) => self.condition.send_modify(|condition| condition.outage = Some(error.to_string())),
-        }
-        Ok(())
-    }
-
     /// Sets the database that the cluster has agreed to use.
     pub fn set_agreed(&self, store: Option<StoreIdentity>) {
         if self.agreed.send_replace(store.clone()) != store {
+            self.condition.send_modify(|condition| condition.identity = condition.identity.take().or(store));
             self.probe_now.notify_one();
         }
     }
 
-    /// Sets whether health checks include a commit.
-    ///
-    /// An idle node normally only reads, so it wouldn't notice that its database has stopped accepting commits.
-    pub fn set_probes_writes(&self, probes_writes: bool) {
-        if !self.probes_writes.swap(probes_writes, Relaxed) && probes_writes {
-            self.probe_now.notify_one();
-        }
+    /// Checks the store now rather than at the next interval.
+    pub fn probe(&self) {
+        self.probe_now.notify_one();
     }
 
     /// Sets the number of nodes that are using the cluster's database.
     pub fn set_cluster_size(&self, nodes: u32) {
+        self.cluster_size.store(nodes, Relaxed);
         self.database.engine.set_cluster_size(nodes);
     }
 
@@ -168,34 +146,9 @@ impl NodeStore {
         self.condition.send_modify(|condition| condition.revision += 1);
     }
 
-    /// Returns `true` if the cluster's database still accepts this node's commits, and `store.url` doesn't lead to a
-    /// standby that has been promoted in its place.
-    pub async fn is_primary_intact(&self) -> bool {
-        self.database.engine.search_for_primary();
-        sleep(PRIMARY_SEARCH_TIME).await;
-        self.commit_empty_batch().await.is_ok()
-    }
-
-    /// Checks that this node is connected to the same store as the rest of the cluster, and returns the store's current
-    /// reset count.
-    ///
-    /// # Errors
-    /// Returns an error if the node is connected to a different store or has not connected yet, or if the cluster has
-    /// not recorded a store.
-    pub fn check_identity(&self, recorded: Option<&str>) -> Result<u64, StoreError> {
-        let StoreCondition { identity, outage, reset_count, .. } = &*self.condition.borrow();
-        let display_url = &self.database.display_url;
-        match (identity.as_ref().map(|identity| &identity.id), recorded) {
-            (Some(id), Some(recorded)) if id == recorded => Ok(*reset_count),
-            (Some(id), Some(recorded)) => Err(StoreError::Rejected(format!(
-                "this node is connected to store {id} at {display_url}, but the cluster's data is in store \
-                 {recorded}; run `outpost module describe MODULE` for details"
-            ))),
-            _ => Err(StoreError::Unavailable(format!(
-                "the store at {display_url} is not available yet: {}",
-                outage.as_deref().unwrap_or("waiting for the cluster to record the store ID")
-            ))),
-        }
+    /// Returns the current [`StoreCondition::reset_count`].
+    pub fn reset_count(&self) -> u64 {
+        self.condition.borrow().reset_count
     }
 
     /// Reads a range of an index or collection. The result includes every change that any node has confirmed.
@@ -225,6 +178,18 @@ impl NodeStore {
         self.tombstones.borrow().covers(module, self.future_modules(), key.as_bytes())
     }
 
+    /// Refreshes the node's copy of the deleted prefixes, unless it is at `revision` already. This method is cancel safe.
+    pub async fn follow_deletions(&self, revision: i64) {
+        let is_current = {
+            let tombstones = self.tombstones.borrow();
+            tombstones.revision == revision && tombstones.store_revision == self.revision()
+        };
+        if !is_current {
+            // The health probe reports store failures.
+            let _ = self.refresh_tombstones().await;
+        }
+    }
+
     /// Brings the node's copy of the deleted prefixes up to date. This method is cancel safe.
     pub async fn refresh_tombstones(&self) -> Result<(), StoreError> {
         self.update_deletions(Vec::new()).await
@@ -252,15 +217,11 @@ impl NodeStore {
     /// Processes store requests for this node's shards. Must be called after joining the cluster. Never returns.
     pub async fn run(&self, cluster: &str, me: &Incarnation, clock: ClusterClock) {
         self.future_modules.get_or_init(|| format!("*{cluster}"));
-        let confirmed = match &self.data_dir {
-            Some(data_dir) => mark::read(data_dir).await,
-            None => None,
-        };
         let position = BatchPosition { generation: me.generation.cast_signed(), batch: 0 };
         let first = CommitMarker { writer: format!("{cluster}/{}", me.node), position, ..CommitMarker::default() };
         let database = Arc::clone(&self.database);
         let agreed = self.agreed.subscribe();
-        let new = Committer::new(database, self.condition.clone(), agreed, clock.clone(), first, confirmed);
+        let new = Committer::new(database, self.condition.clone(), agreed, clock.clone(), first);
         let committer = self.committer.get_or_init(async || new).await;
         let maintenance = Maintenance {
             database: &self.database,
@@ -278,25 +239,14 @@ impl NodeStore {
             self.reads.serve(|| Pace::RANGE_READS, |reads| self.read_ranges(committer, reads)),
             self.outbox_pages.serve(|| Pace::ONE_AT_A_TIME, |requests| self.read_outbox_pages(committer, requests)),
             self.deletions.serve(|| Pace::ONE_AT_A_TIME, |changes| self.change_deletions(committer, changes)),
-            self.tombstone_loop(committer),
             self.probe_loop(committer),
             self.report_loop(committer),
-            self.mark_loop(),
             maintenance.run(),
         );
     }
 
     fn pace(&self, committer: &Committer) -> Pace {
         if committer.is_ready() { self.database.pace() } else { Pace::ONE_AT_A_TIME }
-    }
-
-    /// Saves the last confirmed batch to the data directory, to be checked on the next start.
-    pub async fn write_mark(&self) {
-        if let Some(data_dir) = &self.data_dir
-            && let Some(mark) = self.database.expected()
-        {
-            mark::write(data_dir.clone(), CommitMarker::clone(&mark)).await;
-        }
     }
 
     /// Returns `true` if the store has accepted a batch from this process.
@@ -411,17 +361,6 @@ impl NodeStore {
         Ok(())
     }
 
-    /// Polls for deletions that were requested on other nodes.
-    async fn tombstone_loop(&self, committer: &Committer) {
-        loop {
-            sleep(PROBE_INTERVAL).await;
-            if committer.is_ready() {
-                // The health probe reports store failures.
-                let _ = self.refresh_tombstones().await;
-            }
-        }
-    }
-
     async fn load(&self, committer: &Committer, lookups: Vec<EntityLookup>) -> GroupResults<LookupResult> {
         if self.database.expected().is_none() {
             self.commit_empty_batch().await.map_err(StoreError::into_outage)?;
@@ -461,7 +400,7 @@ impl NodeStore {
     async fn probe_loop(&self, committer: &Committer) {
         loop {
             // The results can be ignored because the queues record outages.
-            if !committer.is_ready() || self.commits.is_failing() || self.probes_writes.load(Relaxed) {
+            if !committer.is_ready() || self.commits.is_failing() {
                 let _ = self.commit_empty_batch().await;
             }
             let reset_count = self.condition.borrow().reset_count;
@@ -473,7 +412,11 @@ impl NodeStore {
             }
             // A node that is connected to the wrong database may stay that way for days, so don't hurry it.
             let is_recovering = self.should_fail_fast() && !committer.is_waiting_for_cluster();
-            let interval = if is_recovering { RECOVERY_INTERVAL } else { PROBE_INTERVAL };
+            let interval = if is_recovering {
+                RECOVERY_INTERVAL
+            } else {
+                PROBE_INTERVAL * self.cluster_size.load(Relaxed).clamp(1, 30)
+            };
             let _ = timeout(interval, self.probe_now.notified()).await;
         }
     }
@@ -483,26 +426,10 @@ impl NodeStore {
             sleep(RECOVERY_INTERVAL).await;
             let outage = if committer.is_waiting_for_cluster() { None } else { self.outage() };
             self.condition.send_if_modified(|condition| {
-                // Keep the initial connection error until we have connected at least once.
-                if outage.is_none() && condition.identity.is_none() {
-                    return false;
-                }
                 let is_modified = condition.outage != outage;
                 condition.outage = outage;
                 is_modified
             });
-        }
-    }
-
-    async fn mark_loop(&self) {
-        let mut marked = None;
-        loop {
-            sleep(PROBE_INTERVAL).await;
-            let confirmed = self.database.expected();
-            if confirmed != marked {
-                marked = confirmed;
-                self.write_mark().await;
-            }
         }
     }
 }

@@ -71,17 +71,16 @@ impl ShardStore {
 
     /// Raises the shard's fence, which locks out all previous owners, and records which indexes it maintains.
     ///
-    /// `recorded` is the ID of the cluster's store, and `has_unsaved` is set if the shard has entities that are not in
+    /// `has_unsaved` is set if the shard has entities that are not in
     /// the store yet.
     pub async fn raise(
         &self,
-        recorded: Option<&str>,
         claim: FenceClaim,
         range: HashRange,
         indexes: &[DeclaredIndex],
         has_unsaved: bool,
     ) -> Result<Activation, StoreError> {
-        let reset_count = self.node.check_identity(recorded)?;
+        let reset_count = self.node.reset_count();
         let fencing_token = Arc::new(FencingToken { shard: self.shard.clone(), token: claim.token(), reset_count });
         let raised = self.node.raises.submit(claim, 0).await?;
         let numbers = raised.block * BLOCK_SIZE..(raised.block + 1) * BLOCK_SIZE;

@@ -1,13 +1,11 @@
 //! Joining a cluster.
 //!
-//! A node loads its identity, starts gossip, opens the placement log and the cluster listener, registers itself, and
-//! finally starts renewing its lease.
+//! A node starts gossip and the cluster listener, begins to renew its lease, and then registers itself.
 
 use std::{
     collections::BTreeMap,
     fmt,
     net::SocketAddr,
-    path::{Path, PathBuf},
     sync::{Arc, atomic::AtomicU64},
     time::Duration,
 };
@@ -18,27 +16,23 @@ use outpost_call::{
     call::{slot::Slot, table::ServiceTable},
     host::local::{GrpcService, TonicService},
 };
-use outpost_cluster::{GossipOptions, Member, Membership, NodeIdentity, Seeds, identity, own_address};
+use outpost_cluster::{
+    GossipOptions, Log, Member, Membership,
+    lease::{recovery::StoreWatcher, renewal::LeaseRenewal},
+    own_address,
+    planner::PlacementPlanner,
+};
 use outpost_core::{
     config::Settings,
     executor::Standby,
-    machine::{ClusterClock, LeaseExpiry, Runtimes, TcpListener, clock, disk, hardware, watchdog},
-    util::{Backoff, first_value},
+    machine::{Runtimes, TcpListener, disk, hardware, watchdog},
 };
 use outpost_module::StartError;
-use outpost_placement::{
-    Command, CompatChecker, Incompatibility, Interface, ModuleDeclaration, MoveLimits, Node as Record, Registration,
-    Rejection, State, StoreReachability,
-    versions::{RemovedMethod, removed_methods},
-};
+use outpost_placement::{Interface, ModuleDeclaration, MoveLimits, Node as Record, Registration};
 use outpost_proto::{
     cluster::v1::handoff_server::HandoffServer,
-    id::{Epoch, Incarnation, ModuleName, Timestamp},
+    id::{ModuleName, Timestamp},
     protocol::ProtocolLevel,
-};
-use outpost_raft::{
-    Log, LogLoss, PlacementPlanner, ProposeError, known_addresses, lease_renewal,
-    log::{self, Bootstrap, timing::Timing},
 };
 use outpost_security::Acceptor;
 use outpost_server::{
@@ -48,23 +42,18 @@ use outpost_server::{
 };
 use outpost_store::database::StoreDatabase;
 use tokio::{
-    sync::{oneshot, watch},
+    sync::watch,
     task::JoinSet,
-    time::{sleep, timeout},
+    time::{Instant, sleep},
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::server::NamedService;
 
-use super::{Cluster, Lease};
-use crate::node::{
-    credentials::NodeCredentials,
-    succession::{Eviction, Succession},
-};
+use super::{Cluster, registrar::Registrar};
+use crate::node::credentials::NodeCredentials;
 
-/// Interval between log messages while waiting to join.
-const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-/// How long joining can take before the node starts reporting what it is waiting for.
-const SLOW_JOIN_THRESHOLD: Duration = Duration::from_secs(3);
+/// Interval at which a node checks whether an earlier process with its name has stopped.
+const NAMESAKE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The description of a program's modules that a node registers with the cluster.
 #[derive(Clone)]
@@ -82,12 +71,11 @@ pub(crate) struct Joiner<'a> {
     pub(crate) cluster: &'a str,
     pub(crate) settings: &'a Settings,
     pub(crate) declaration: ProgramDeclaration,
-    /// Result of connecting to the store, or `None` if the program does not need one.
-    pub(crate) store: Option<StoreReachability>,
-    /// Database backing the store.
+    pub(crate) log: Log,
+    /// Whether this process holds a lock on the node's name.
+    pub(crate) is_only_process: bool,
+    /// The database, if a module uses the store.
     pub(crate) database: Option<Arc<StoreDatabase>>,
-    /// Access to the cluster record, or `None` if the node is not diskless.
-    pub(crate) succession: Option<Arc<Succession>>,
     pub(crate) credentials: NodeCredentials,
     pub(crate) table: Arc<ServiceTable>,
     pub(crate) info: Arc<NodeInfo>,
@@ -97,37 +85,24 @@ pub(crate) struct Joiner<'a> {
     pub(crate) runtimes: Runtimes,
     /// Index of the last log entry that has been applied to the modules' admission gates.
     pub(crate) enforced_index: Arc<AtomicU64>,
-    pub(crate) clock: ClusterClock,
+    /// In-flight calls from clients and operators.
+    pub(crate) calls: TaskTracker,
+    pub(crate) initial_nodes: usize,
 }
 
 fn cluster_error(error: impl fmt::Display) -> StartError {
     StartError::Cluster(error.to_string())
 }
 
-fn incompatible(rejected: &[Incompatibility]) -> StartError {
-    let problems: Vec<&str> = rejected.iter().map(|it| it.problem.as_str()).collect();
-    let overrides: Vec<String> = rejected.iter().map(|it| it.allowed_by.to_string()).collect();
-    StartError::Incompatible { problems: problems.join("; "), overrides: overrides.join(", ") }
-}
-
 impl Joiner<'_> {
-    /// Joins an existing cluster or creates a new one, then registers this node.
-    ///
-    /// Must be called on the control runtime. If joining takes a while, a view of the cluster is sent on `waiting` so
-    /// that the admin API can start early and operators can find out why.
+    /// Registers this node with the cluster in the log. Must be called on the control runtime.
     ///
     /// # Errors
-    /// Returns an error if the data directory or an address is unusable, or if the cluster rejects the node.
+    /// Returns an error if an address is unusable, or if the cluster rejects the node.
     ///
     /// # Cancel safety
     /// If the future is dropped, the node disappears without notifying the cluster, as if it had crashed.
-    pub(crate) async fn join(
-        self,
-        listener: TcpListener,
-        waiting: oneshot::Sender<ClusterHandle>,
-    ) -> Result<Cluster, StartError> {
-        let identity = self.in_data_dir(|dir| NodeIdentity::load(dir, clock::wall())).await?.map_err(cluster_error)?;
-        let remembered = self.in_data_dir(|dir| dir.map(known_addresses::read).unwrap_or_default()).await?;
+    pub(crate) async fn join(self, listener: TcpListener) -> Result<Cluster, StartError> {
         // In the simulation, computing the digest does not touch the disk, so it doesn't need a blocking thread.
         let build = match cfg!(outpost_simulation) {
             true => disk::program_digest(),
@@ -135,51 +110,37 @@ impl Joiner<'_> {
         };
         let listen = listener.local_addr().map_err(cluster_error)?;
         let address = self.advertised(listen).await?;
-        let (bootstrap, peers) = match &self.succession {
-            Some(succession) => succession.find_cluster(address).await?,
-            None => (Bootstrap::Discover, remembered.values().copied().collect()),
-        };
-        let membership = self.start_gossip(&identity, listen, address, peers.clone()).await?;
-        let me = Incarnation { node: self.settings.node.name.clone(), generation: identity.generation };
-        let registration = self.registration(&identity, build);
-        let log = self.open_log(identity, &membership, bootstrap, peers).await?;
+        self.wait_for_namesake(address).await?;
+        let (peers, addresses) = watch::channel(Vec::new());
+        let membership = self.start_gossip(listen, address, addresses).await?;
         let offers = Arc::new(MoveOffers::default());
-        // Start the listener before registering, because the placement log needs it to receive Raft messages.
-        let (front, server) = self.start_cluster_listener(listener, &log, &offers);
+        let (front, server) = self.start_cluster_listener(listener, &offers);
 
-        let view = self.view(&log, &membership);
+        let view = self.view(&membership);
         let mut tasks = JoinSet::new();
-        let settled = self.spawn_leader(&view, &mut tasks);
-        tasks.spawn(announce_clock(log.clock_problem(), membership.clone()).boxed());
-        let reporting = tasks.spawn(report_wait(view.clone(), waiting).boxed());
-        let cluster = joined(&log, self.settings.cluster.bootstrap_timeout.get()).await?;
-        if let Err(error) = membership.update(|own| own.cluster = cluster) {
-            tracing::warn!(%error, "failed to gossip cluster ID");
-        }
-        let evicted = self.spawn_heartbeats(&view, &mut tasks);
-        let joined_at = tokio::select! {
-            registered = self.register(&registration, &log, &view.versions) => registered?,
-            eviction = first_value(evicted.clone()) => return Err(eviction.into()),
-        };
-        reporting.abort();
-        if let Some(dir) = self.settings.node.data_dir.clone() {
-            let known =
-                known_addresses::keep(dir.clone(), me.node.clone(), remembered, log.state(), membership.members());
-            tasks.spawn(known.boxed());
-            record_start(dir, registration.record.start).await;
-        }
+        self.log.spawn(&view.members, &mut tasks);
+        let lease_term = self.spawn_lease_tasks(&view, address, peers, &mut tasks);
+        let settled = self.spawn_planner(&view, &mut tasks);
+        tasks.spawn(announce(self.log.clone(), membership.clone()).boxed());
 
-        let lease = self.spawn_lease_tasks(&log, &mut tasks);
+        // The first renewal brings the state up to date, and shows the leader that this process is running.
+        let mut leadership = self.log.leadership();
+        let mut heads = self.log.head();
+        tokio::select! {
+            _ = heads.wait_for(Option::is_some) => {}
+            _ = leadership.wait_for(|leadership| leadership.outage.is_some()) => {}
+        }
+        let registrar = self.registrar(&view, build);
+        let joined_at = registrar.register().await?;
+        tasks.spawn(registrar.stay_registered(Arc::clone(&self.info)).boxed());
         Ok(Cluster {
-            me,
+            me: self.log.me().clone(),
             advertise: self.settings.cluster.advertise.clone(),
             address,
             membership,
             view,
-            log,
-            lease,
-            succession: self.succession,
-            evicted,
+            log: self.log,
+            lease_term,
             offers,
             settled,
             server,
@@ -192,13 +153,24 @@ impl Joiner<'_> {
         })
     }
 
-    /// Runs `work` on a blocking thread, passing it the data directory if there is one.
-    async fn in_data_dir<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(Option<&Path>) -> T + Send + 'static,
-    ) -> Result<T, StartError> {
-        let dir = self.settings.node.data_dir.clone();
-        disk::blocking(move || work(dir.as_deref())).await.map_err(cluster_error)
+    /// Waits up to a lease for an earlier process with this node's name to stop.
+    ///
+    /// Peers would stop talking to that process as soon as they heard of this one.
+    async fn wait_for_namesake(&self, own: SocketAddr) -> Result<(), StartError> {
+        let deadline = Instant::now() + self.settings.cluster.lease_duration.get();
+        while !self.is_only_process
+            && let Some(address) = self.log.running_namesake(own).await
+        {
+            if Instant::now() >= deadline {
+                return Err(cluster_error(format!(
+                    "a node named `{}` is already running in this cluster, at {address}; give each node a unique \
+                     `node.name`, or remove that setting to have one generated",
+                    self.settings.node.name
+                )));
+            }
+            sleep(NAMESAKE_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Resolves the address to advertise to other nodes.
@@ -221,28 +193,26 @@ impl Joiner<'_> {
 
     async fn start_gossip(
         &self,
-        identity: &NodeIdentity,
         listen: SocketAddr,
         address: SocketAddr,
-        remembered: Vec<SocketAddr>,
+        peers: watch::Receiver<Vec<SocketAddr>>,
     ) -> Result<Membership, StartError> {
         let Settings { node, cluster, .. } = self.settings;
-        let seeds = Seeds::new(cluster.seeds.clone(), cluster.seeds_file.clone(), vec![listen, address]);
+        let state = self.log.current_state();
         let own = Member {
             application: self.application.to_owned(),
             version: self.version.to_owned(),
-            raft_id: identity.raft_id,
-            persistent: identity.persistent,
+            cluster: state.cluster.clone(),
+            store: state.store.lineage.clone(),
             labels: node.labels.clone(),
             trust: self.credentials.summary(),
-            ..Member::new(identity.generation, address)
+            ..Member::new(self.log.me().generation, address)
         };
         let options = GossipOptions {
             node: node.name.clone(),
             cluster: self.cluster.to_owned(),
             listen,
-            seeds,
-            remembered,
+            peers,
             gossip_keys: self.credentials.for_gossip.clone(),
             switch: self.credentials.for_nodes.switch.clone(),
             interval: cluster.gossip_interval.get(),
@@ -252,50 +222,11 @@ impl Joiner<'_> {
         Membership::start(options).await.map_err(cluster_error)
     }
 
-    /// Opens the placement log. A diskless node uses `peers` as its seeds.
-    async fn open_log(
-        &self,
-        identity: NodeIdentity,
-        membership: &Membership,
-        bootstrap: Bootstrap,
-        peers: Vec<SocketAddr>,
-    ) -> Result<Log, StartError> {
-        let Settings { node, cluster, .. } = self.settings;
-        let lease = cluster.lease_duration.get();
-        let (seeds, timing) = match bootstrap {
-            Bootstrap::Discover => (membership.seeds(), Timing { lease, ..Timing::default() }),
-            Bootstrap::Join { .. } | Bootstrap::Found(_) => (Some(watch::channel(peers).1), Timing::diskless(lease)),
-        };
-        let options = log::LogOptions {
-            bootstrap,
-            identity,
-            node: node.name.clone(),
-            cluster_name: self.cluster.to_owned(),
-            data_dir: node.data_dir.clone(),
-            members: membership.members(),
-            trust: self.credentials.for_nodes.clone(),
-            seeds,
-            initial_voters: cluster.initial_voters.clone(),
-            max_voters: cluster.max_voters,
-            zone_label: cluster.zone_label.clone(),
-            datagrams: self.credentials.for_gossip.as_ref().map(|keys| Arc::clone(&keys.datagrams)),
-            clock: self.clock.clone(),
-            timing,
-        };
-        Log::open(options).await.map_err(cluster_error)
-    }
-
     /// Starts the cluster listener.
-    fn start_cluster_listener(
-        &self,
-        listener: TcpListener,
-        log: &Log,
-        offers: &Arc<MoveOffers>,
-    ) -> (Frontend, IngressServer) {
-        let (consensus, placement) = log.services();
+    fn start_cluster_listener(&self, listener: TcpListener, offers: &Arc<MoveOffers>) -> (Frontend, IngressServer) {
+        let log = &self.log;
         let built_in = [
-            built_in(consensus),
-            built_in(placement),
+            built_in(log.service()),
             built_in(HandoffServer::new(HandoffService::new(Arc::clone(offers), log.cluster()))),
             built_in(pool_service::server(Arc::clone(&self.info))),
             built_in(feed::server(Arc::clone(&self.topics))),
@@ -312,11 +243,11 @@ impl Joiner<'_> {
         (front, server)
     }
 
-    fn view(&self, log: &Log, membership: &Membership) -> ClusterHandle {
+    fn view(&self, membership: &Membership) -> ClusterHandle {
         let Settings { node, cluster, .. } = self.settings;
         ClusterHandle {
             me: node.name.clone(),
-            log: log.clone(),
+            log: self.log.clone(),
             members: membership.members(),
             limits: MoveLimits {
                 max_rebalance_moves: cluster.max_rebalance_moves,
@@ -326,56 +257,59 @@ impl Joiner<'_> {
         }
     }
 
-    /// Spawns the task that places modules while this node is the leader.
+    /// Spawns the task that places modules.
     ///
     /// Whenever the task finds that there is nothing left to place, it publishes the current log index on the returned
     /// channel.
-    fn spawn_leader(&self, view: &ClusterHandle, tasks: &mut JoinSet<()>) -> watch::Receiver<Option<u64>> {
+    fn spawn_planner(&self, view: &ClusterHandle, tasks: &mut JoinSet<()>) -> watch::Receiver<Option<u64>> {
         let cluster = &self.settings.cluster;
         let ClusterHandle { log, members, limits, versions, .. } = view.clone();
         let (settled, receiver) = watch::channel(None);
-        let leader = PlacementPlanner {
+        let planner = PlacementPlanner {
             log,
             members,
             limits,
             versions,
-            initial: cluster.initial_voters.clone(),
+            initial_nodes: self.initial_nodes,
             move_timeout: cluster.move_timeout.get(),
             forget_after: cluster.forget_after.get(),
             settled,
         };
-        tasks.spawn(leader.run().boxed());
+        tasks.spawn(planner.run().boxed());
         receiver
     }
 
-    /// Spawns the tasks that maintain a diskless node's store lease.
-    ///
-    /// The returned channel receives a value if the node is evicted from its cluster.
-    fn spawn_heartbeats(&self, view: &ClusterHandle, tasks: &mut JoinSet<()>) -> watch::Receiver<Option<Eviction>> {
-        let (evicted, receiver) = watch::channel(None);
-        if let Some((succession, store_lease)) = self.succession.clone().zip(view.log.store_lease()) {
-            let ClusterHandle { log, members, .. } = view.clone();
-            tasks.spawn(watchdog::watch(Arc::clone(&store_lease.expiry)).boxed());
-            let info = Arc::clone(&self.info);
-            let heartbeats = async move {
-                evicted.send_replace(Some(succession.run(&log, members, store_lease, &info.is_isolated).await));
-            };
-            tasks.spawn(heartbeats.boxed());
-        }
+    /// Spawns the tasks that renew and enforce the lease, and returns a channel with its term.
+    fn spawn_lease_tasks(
+        &self,
+        ClusterHandle { log, members, .. }: &ClusterHandle,
+        address: SocketAddr,
+        peers: watch::Sender<Vec<SocketAddr>>,
+        tasks: &mut JoinSet<()>,
+    ) -> watch::Receiver<Option<u64>> {
+        let (term, receiver) = watch::channel(None);
+        let info = Arc::clone(&self.info);
+        let calls = self.calls.clone();
+        let renewal = LeaseRenewal {
+            log: log.clone(),
+            members: members.clone(),
+            address,
+            peers,
+            term,
+            enforced_index: Arc::clone(&self.enforced_index),
+            has_demand: Box::new(move || !calls.is_empty() && info.modules().any(|module| module.waiting() > 0)),
+        };
+        tasks.spawn(renewal.run().boxed());
+        tasks.spawn(watchdog::watch(Arc::clone(log.lease())).boxed());
+        tasks.spawn(StoreWatcher::new(log.clone(), members.clone()).run().boxed());
         receiver
     }
 
-    /// Builds the part of this node's registration that does not change between attempts.
-    fn registration(&self, identity: &NodeIdentity, build: String) -> Registration {
+    fn registrar(&self, view: &ClusterHandle, build: String) -> Registrar {
         let Settings { node, cluster, .. } = self.settings;
         let record = Record {
-            generation: identity.generation,
-            marker: identity.marker.clone(),
-            marker_since: 0,
-            raft_id: identity.raft_id,
-            start: identity.starts.last().cloned().unwrap_or_default(),
-            persistent: identity.persistent,
-            epochs_above: Epoch(cluster.epoch_offset),
+            generation: self.log.me().generation,
+            stopped_since: 0,
             lease_ms: u64::try_from(cluster.lease_duration.get().as_millis()).unwrap_or(u64::MAX),
             labels: hardware::labels().into_iter().chain(node.labels.clone()).collect(),
             application: self.application.to_owned(),
@@ -388,170 +322,26 @@ impl Joiner<'_> {
             left: false,
             left_at: Timestamp(0),
             protocol: ProtocolLevel::CURRENT,
-            store: self.store.clone(),
-            store_since: Timestamp::MIN,
             build,
             overrides: cluster.allow_incompatible.clone(),
             needs_state_check: false,
         };
-        // The last entry is the current start, which the record already contains.
-        let mut before = identity.starts.clone();
-        before.pop();
-        Registration { node: node.name.clone(), record, new_interfaces: BTreeMap::new(), compared: 0, before }
-    }
-
-    /// Registers this node and returns the index of the resulting log entry.
-    ///
-    /// Retries until the cluster accepts the registration or rejects it permanently.
-    async fn register(
-        &self,
-        registration: &Registration,
-        log: &Log,
-        versions: &CompatChecker,
-    ) -> Result<u64, StartError> {
-        let interfaces = &self.declaration.interfaces;
-        let backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
-        let mut failures = 0;
-        // Our copy of the state may be stale after a restart, so an incompatibility is only treated as fatal once the
-        // log has told us its current index and we have caught up.
-        let mut current = 0;
-        loop {
-            let mut states = log.state();
-            let known = timeout(REPORT_INTERVAL, states.wait_for(|state| state.index >= current)).await;
-            let known = known.ok().and_then(Result::ok).map(|state| Arc::clone(&state));
-            let Some(state) = known else {
-                tracing::warn!(index = current, "still waiting to catch up with the placement log");
-                continue;
-            };
-            let mut found = versions.incompatibilities(
-                &state,
-                &registration.node,
-                &registration.record,
-                interfaces,
-                cfg!(dev_profile),
-            );
-            let stranded = self.check_removed_methods(&state, registration).await;
-            let is_checked = stranded.is_ok();
-            match stranded {
-                Ok(stranded) => found.extend(stranded),
-                Err(error) if current > 0 => return Err(error),
-                // Our state may be stale, so the store might not need to be queried at all. Check again once we have
-                // caught up.
-                Err(_) => {}
-            }
-            let overrides = &registration.record.overrides;
-            let (allowed, rejected): (Vec<_>, Vec<_>) =
-                found.into_iter().partition(|it| overrides.contains(&it.allowed_by));
-            if !rejected.is_empty() && current > 0 {
-                return Err(incompatible(&rejected));
-            }
-            // Sending index 0 makes the log reject the registration and respond with its current index.
-            let compared = if rejected.is_empty() && is_checked { state.index } else { 0 };
-            // Only send the interfaces that the log doesn't have yet, to keep the entry small.
-            let new = interfaces.iter().filter(|(digest, _)| !state.interfaces.contains_key(*digest));
-            let new_interfaces = new.map(|(digest, interface)| (digest.clone(), interface.clone())).collect();
-            let command = Command::Register(Registration { new_interfaces, compared, ..registration.clone() });
-            let mut lost = log.lost();
-            let proposed = tokio::select! {
-                proposed = log.propose_own(command) => proposed,
-                Ok(lost) = lost.wait_for(Option::is_some) => {
-                    let Some(LogLoss { reason, restart_helps }) = lost.clone() else { continue };
-                    let epoch = log.current_state().highest_epoch().max(registration.record.epochs_above).0;
-                    return Err(if restart_helps { StartError::LogLost { reason, epoch } } else { StartError::Cluster(reason) });
-                }
-            };
-            match proposed {
-                Ok(Ok(index)) => {
-                    for Incompatibility { problem, allowed_by } in allowed {
-                        tracing::warn!(problem, %allowed_by, "accepting incompatible change listed in `cluster.allow_incompatible`");
-                    }
-                    // The response can overtake our own copy of the state, whose lineage determines where data is stored.
-                    states.wait_for(|state| !state.cluster.is_empty()).await.map_err(cluster_error)?;
-                    return Ok(index);
-                }
-                Ok(Err(Rejection::StaleCompatCheck { index, .. })) => {
-                    // This is not a failure, so skip the backoff and repeat the checks once we have caught up.
-                    current = index;
-                    continue;
-                }
-                // The last node is about to release the cluster record, which makes this node start over.
-                Ok(Err(Rejection::Closed)) => {}
-                Ok(Err(rejected)) => return Err(cluster_error(rejected)),
-                // `report_wait` already logs why there is no leader.
-                Err(ProposeError::NoLeader { .. }) => {}
-                Err(error) => tracing::info!(%error, "failed to register with the cluster; retrying"),
-            }
-            failures += 1;
-            sleep(backoff.delay(failures)).await;
+        let registration = Registration {
+            node: node.name.clone(),
+            record,
+            new_interfaces: BTreeMap::new(),
+            compared: 0,
+            is_only_process: self.is_only_process,
+        };
+        Registrar {
+            log: self.log.clone(),
+            registration,
+            interfaces: self.declaration.interfaces.clone(),
+            versions: Arc::clone(&view.versions),
+            database: self.database.clone(),
+            workers: self.runtimes.workers.clone(),
+            timeout: node.start_timeout.get(),
         }
-    }
-
-    /// Finds methods that were removed in this version but still have pending deliveries.
-    ///
-    /// # Errors
-    /// Returns an error if the store cannot be queried. This cannot be overridden, because there is no way to tell
-    /// which deliveries would be lost.
-    async fn check_removed_methods(
-        &self,
-        state: &State,
-        registration: &Registration,
-    ) -> Result<Vec<Incompatibility>, StartError> {
-        let mut found = Vec::new();
-        let Some(database) = &self.database else { return Ok(found) };
-        let removed = removed_methods(state, &registration.node, &registration.record, &self.declaration.interfaces);
-        let Some(first) = removed.first() else { return Ok(found) };
-        for RemovedMethod { module, path, allowed_by, .. } in removed.iter().filter(|it| it.is_in_use) {
-            let problem = format!(
-                "{module}: this version removes {path}, which still receives events; first release a version that \
-                 marks it with `option (outpost.v1.retired) = true;`"
-            );
-            found.push(Incompatibility { problem, allowed_by: allowed_by.clone() });
-        }
-        let pending = self.runtimes.workers.around(database.pending_methods()).await.map_err(|error| {
-            StartError::Store(format!(
-                "failed to check for pending deliveries to {}, which this version removes: {error}; restart the node \
-                 once the store is reachable",
-                first.path
-            ))
-        })?;
-        for (method, sender, count) in pending {
-            let Some(RemovedMethod { module, allowed_by, .. }) = RemovedMethod::for_call(&removed, &method) else {
-                continue;
-            };
-            // Report only one problem per override, even if several senders have pending deliveries.
-            if found.iter().all(|it| it.allowed_by != *allowed_by) {
-                let problem = format!(
-                    "{module}: this version removes {method}, which has {count} pending deliveries from `{sender}`; \
-                     wait until `outpost delivery list` shows that they have completed"
-                );
-                found.push(Incompatibility { problem, allowed_by: allowed_by.clone() });
-            }
-        }
-        Ok(found)
-    }
-
-    /// Spawns the lease renewal task and the watchdog that enforces the lease's expiry.
-    fn spawn_lease_tasks(&self, log: &Log, tasks: &mut JoinSet<()>) -> Lease {
-        let (held, term) = watch::channel(None);
-        let (successor, superseded) = watch::channel(None);
-        let end = Arc::new(LeaseExpiry::default());
-        tasks.spawn(watchdog::watch(Arc::clone(&end)).boxed());
-        let length = self.settings.cluster.lease_duration.get();
-        let renewal =
-            lease_renewal::keep(log.clone(), length, held, Arc::clone(&end), Arc::clone(&self.enforced_index));
-        tasks.spawn(async move {
-            successor.send_replace(Some(renewal.await));
-        });
-        Lease { term, end, superseded }
-    }
-}
-
-/// Records in the data directory that this process's start ID has been registered with the cluster.
-async fn record_start(dir: PathBuf, start: String) {
-    match disk::blocking(move || identity::record_registered_start(&dir, &start)).await {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!(%error, "failed to record registration in the data directory"),
-        Err(error) => tracing::warn!(%error, "failed to record registration in the data directory"),
     }
 }
 
@@ -562,47 +352,24 @@ where
     Arc::new(Slot::built_in(S::NAME, Box::new(TonicService(server))))
 }
 
-/// Publishes this node's clock status over gossip until the log shuts down.
-async fn announce_clock(mut problem: watch::Receiver<Option<String>>, membership: Membership) {
+/// Publishes the status of this node's clock and the instance of its store over gossip. Never returns.
+async fn announce(log: Log, membership: Membership) {
+    let mut clock_problem = log.clock_problem();
+    let mut states = log.state();
     loop {
-        let text = problem.borrow_and_update().clone().unwrap_or_default();
-        if let Err(error) = membership.update(|own| own.clock_problem = text) {
-            tracing::warn!(%error, "failed to gossip clock status");
+        let problem = clock_problem.borrow_and_update().clone().unwrap_or_default();
+        let lineage = states.borrow_and_update().store.lineage.clone();
+        let updated = membership.update(|own| {
+            own.clock_problem = problem;
+            own.store = lineage.clone();
+        });
+        if let Err(error) = updated {
+            tracing::warn!(%error, "failed to gossip the status of the clock and the store");
         }
-        if problem.changed().await.is_err() {
-            return;
+        // The log owns both senders, so neither wait can fail.
+        tokio::select! {
+            _ = clock_problem.changed() => {}
+            _ = states.wait_for(|state| state.store.lineage != lineage) => {}
         }
-    }
-}
-
-/// Waits until this node is a member of a cluster, and returns the cluster ID.
-async fn joined(log: &Log, limit: Duration) -> Result<String, StartError> {
-    let mut cluster = log.cluster();
-    tokio::select! {
-        id = cluster.wait_for(|id| !id.is_empty()) => Ok(id.map_err(cluster_error)?.clone()),
-        reason = log.ended() => Err(cluster_error(reason)),
-        () = sleep(limit) => Err(cluster_error(format!(
-            "found no cluster within {limit:?} (`cluster.bootstrap_timeout`): {}",
-            log.status()
-        ))),
-    }
-}
-
-/// If joining is slow, sends the cluster view to `operators` so that the admin API can start, and periodically logs the
-/// reason for the delay. Never returns.
-async fn report_wait(view: ClusterHandle, operators: oneshot::Sender<ClusterHandle>) {
-    sleep(SLOW_JOIN_THRESHOLD).await;
-    let log = view.log.clone();
-    let members = view.members.clone();
-    // The receiver is gone if startup has already finished.
-    let _ = operators.send(view);
-    // A normal bootstrap can take a few seconds, so the first report is not a warning.
-    tracing::info!(status = log.status(), "still waiting to join the cluster");
-    loop {
-        for problem in outpost_cluster::protocol_problems(&members.borrow()) {
-            tracing::error!(problem, "protocol version mismatch may prevent this node from joining");
-        }
-        sleep(REPORT_INTERVAL).await;
-        tracing::warn!(status = log.status(), "still waiting to join the cluster");
     }
 }

@@ -26,8 +26,11 @@ enum HookError {
     #[error("`{program}` did not exit successfully ({status})")]
     Exit { program: String, status: ExitStatus },
     #[cfg(feature = "kubernetes-client")]
-    #[error(transparent)]
-    Connect(outpost_cluster::KubernetesError),
+    #[error(
+        "failed to create a Kubernetes client: {0}; check that `KUBECONFIG` is set or that the pod has \
+         `automountServiceAccountToken: true`"
+    )]
+    Connect(Box<kube::Error>),
     #[cfg(feature = "kubernetes-client")]
     #[error("failed to scale Deployment `{name}`: {error}")]
     Scale { name: String, error: Box<kube::Error> },
@@ -108,9 +111,10 @@ async fn call(settings: &PoolSettings, hosts: u16) -> Result<(), HookError> {
     #[cfg(feature = "kubernetes-client")]
     if let Some(name) = &settings.deployment {
         use kube::api::{Api, Patch, PatchParams};
-        let api = Api::<k8s_openapi::api::apps::v1::Deployment>::default_namespaced(
-            outpost_cluster::kubernetes_client().await.map_err(HookError::Connect)?,
-        );
+        // kube only uses the process-wide default provider.
+        outpost_identity::crypto::install_default();
+        let client = kube::Client::try_default().await.map_err(|error| HookError::Connect(Box::new(error)))?;
+        let api = Api::<k8s_openapi::api::apps::v1::Deployment>::default_namespaced(client);
         let patch = Patch::Merge(serde_json::json!({"spec": {"replicas": hosts}}));
         api.patch_scale(name, &PatchParams::default(), &patch)
             .await

@@ -93,7 +93,7 @@ fn notes(key: &str, notes: u32) -> Batch {
 
 async fn events_arrive_once_and_in_order_through_moves_a_split_and_a_crash(engine: Engine) {
     const KEYS: usize = 24;
-    let mut post = Post::start(engine.mortal_nodes(3).voters(1)).await;
+    let mut post = Post::start(engine.mortal_nodes(3)).await;
     let sources = post.sources.clone();
     let responded = watch::Sender::new(0_usize);
     let publish = async |key: usize| {
@@ -501,7 +501,7 @@ async fn committed_error_of_a_plain_service_ends_the_delivery() {
 #[ignore = "slow"]
 async fn call_that_keeps_losing_the_node_of_its_receiver_becomes_a_dead_letter() {
     let engine = Engine::sqlite();
-    let mut post = Post::start(engine.mortal_nodes(2).voters(1)).await;
+    let mut post = Post::start(engine.mortal_nodes(2)).await;
     post.cluster
         .apply(
             "[module.source]\npin = { node = 'n1', reason = 'a test' }\n[module.journal]\nkind = 'exclusive'\npin = { \

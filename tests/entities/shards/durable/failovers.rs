@@ -2,12 +2,22 @@
 //!
 //! `tests/e2e/failovers.py` tests real failovers through proxies and poolers.
 
-use outpost_proto::admin::v1::Cluster;
-use outpost_tests::proxy::Proxy;
+use outpost_proto::admin::v1::AdoptStoreRequest;
+use outpost_tests::{proxy::Proxy, scrape::get};
 
 use super::*;
 
-on_both_engines!(lost_change_is_not_confirmed_from_the_response_cache, node_on_a_copy_of_the_store_hosts_nothing);
+on_both_engines!(
+    lost_change_is_not_confirmed_from_the_response_cache,
+    restore_under_running_nodes_reports_the_exact_loss,
+    restore_after_a_crash_reports_a_possible_loss,
+    store_that_is_moved_while_the_cluster_is_stopped_reports_no_loss,
+    node_on_a_clone_serves_no_entities_until_the_clone_is_adopted,
+);
+
+/// The tables that make up the cluster, and those that the counters use.
+const ALL_TABLES: [&str; 6] =
+    ["outpost_cluster", "outpost_log", "outpost_leases", "outpost_positions", "outpost_fence", "outpost_entities"];
 
 impl Engine {
     /// Copies the database while it is in use.
@@ -28,12 +38,15 @@ impl Engine {
     }
 }
 
-/// Waits until `outpost status` shows a line that contains `part`, and returns that line.
-async fn status_line(cluster: &TestCluster, part: &str) -> String {
-    let find = |view: &Cluster| {
-        view.problems.iter().find(|line| line.contains(part)).cloned().ok_or_else(|| view.problems.join("\n"))
-    };
-    cluster.wait_until(part, find).await
+/// Waits until the node's readiness probe reports `expected`.
+async fn wait_for_readiness(cluster: &TestCluster, node: &str, expected: bool) {
+    let is_expected = async || (is_ready(cluster, node).await == expected).then_some(()).ok_or_else(String::new);
+    until(&format!("the readiness of {node} to be {expected}"), is_expected).await;
+}
+
+async fn is_ready(cluster: &TestCluster, node: &str) -> bool {
+    let (status, _) = get(cluster.node(node).health_address().unwrap(), "/readyz", "*/*").await.unwrap();
+    status.contains("200")
 }
 
 /// INV-11.
@@ -53,44 +66,98 @@ async fn lost_change_is_not_confirmed_from_the_response_cache(engine: Engine) {
             loss.filter(|loss| loss.at_ms > reported_at).ok_or_else(String::new)
         };
         reported_at = cluster.wait_until("the loss", newer_loss).await.at_ms;
-        let follows = async || if value(&counters, "ada").await == 100 { Ok(()) } else { Err(String::new()) };
-        until("memory to follow the store", follows).await;
+        wait_for_value(&counters, "ada", 100).await;
         healthy(&cluster).await;
     }
 }
 
-/// INV-20.
-async fn node_on_a_copy_of_the_store_hosts_nothing(engine: Engine) {
+/// INV-11 and INV-12. The placement log goes back in time along with the entities.
+async fn restore_under_running_nodes_reports_the_exact_loss(engine: Engine) {
+    let (cluster, counters, _) = start(engine.mortal_nodes(2), PLAIN, DURABLE).await;
+    counters.add(add("ada", 1)).await.unwrap();
+    engine.back_up_tables(&ALL_TABLES).await;
+    let lost_epoch = cluster.move_module("counter", "n2").await;
+    counters.add(add("ada", 10)).await.unwrap();
+    engine.restore_tables(&ALL_TABLES).await;
+
+    wait_for_loss(&cluster, "lost acknowledged commits").await;
+    let has_new_epochs = |it: &ClusterModule| it.shards.iter().all(|shard| shard.epoch > lost_epoch);
+    wait_serving(&cluster, "counter", has_new_epochs).await;
+    for (node, expected) in [("n1", 1), ("n2", 2)] {
+        let counters = cluster.handle(node);
+        wait_for_value(&counters, "ada", expected).await;
+        assert_eq!(eventually(&counters, add("ada", 1)).await, expected);
+    }
+}
+
+/// INV-11.
+async fn restore_after_a_crash_reports_a_possible_loss(engine: Engine) {
     let (mut cluster, counters, _) = start(engine.mortal_nodes(1), PLAIN, DURABLE).await;
     counters.add(add("ada", 1)).await.unwrap();
-    // Nothing is written between the copy and the start of the node, so the two databases have the same contents.
-    let copy = engine.copy().await;
-    cluster.set("store.url", &copy.url());
-    cluster.add("n2").await;
-    let line = status_line(&cluster, "connected to a copy of the store").await;
+    let backup = engine.copy().await;
     counters.add(add("ada", 10)).await.unwrap();
-    wait_serving(&cluster, "counter", |it| it.shards_on("n1").count() == 4).await;
-
-    // Completing the rollout must not switch to the copy either, because that would lose the last change.
     cluster.kill("n1");
+
+    cluster.set("store.url", &backup.url());
     cluster.restart("n1").await;
-    status_line(&cluster, "on n1, n2, durable modules cannot run: the node is connected to a copy").await;
-    let instance = line.split("adopt-store ").nth(1).and_then(|rest| rest.split(' ').next()).unwrap();
-    let request = AdoptStoreRequest { id: instance.to_owned(), author: String::new() };
-    cluster.any_admin().adopt_store(request).await.unwrap();
+    wait_for_loss(&cluster, "the last commits of n1 may have been lost").await;
     assert_eq!(eventually(&cluster.handle("n1"), add("ada", 0)).await, 1);
 }
 
+async fn store_that_is_moved_while_the_cluster_is_stopped_reports_no_loss(engine: Engine) {
+    let (mut cluster, counters, _) = start(engine.nodes(1), PLAIN, DURABLE).await;
+    counters.add(add("ada", 1)).await.unwrap();
+    cluster.stop("n1").await;
+
+    let copy = engine.copy().await;
+    cluster.set("store.url", &copy.url());
+    cluster.restart("n1").await;
+    assert_eq!(wait_serving(&cluster, "counter", |_| true).await.state_loss, None);
+    assert_eq!(value(&cluster.handle("n1"), "ada").await, 1);
+}
+
 /// INV-20.
+async fn node_on_a_clone_serves_no_entities_until_the_clone_is_adopted(engine: Engine) {
+    let setup = engine.mortal_nodes(1).set("health.listen", "127.0.0.1:0").set_on("n2", "cluster.max_call_wait", "4s");
+    let (mut cluster, counters, _) = start(setup, PLAIN, DURABLE).await;
+    counters.add(add("ada", 1)).await.unwrap();
+    let clone = engine.copy().await;
+    cluster.set("store.url", &clone.url());
+    cluster.add("n2").await;
+    status_line_at(&cluster, "n2", "outpost cluster adopt-store").await;
+    assert_eq!(counters.add(add("ada", 10)).await.unwrap().get_ref().value, 1);
+    assert!(is_ready(&cluster, "n1").await && !is_ready(&cluster, "n2").await);
+
+    // Completing the rollout must not switch to the clone either, because that would lose the last change. The call waits
+    // for two leases, which is longer than a failover takes.
+    cluster.stop("n1").await;
+    cluster.stop("n2").await;
+    cluster.restart("n2").await;
+    status_line(&cluster, "outpost cluster adopt-store").await;
+    let counters: CounterHandle = cluster.handle("n2");
+    let refusal = counters.add(add("ada", 100)).await.unwrap_err();
+    assert!(outcome_and_reason(&refusal).starts_with("not-executed"), "{refusal}");
+    assert!(!is_ready(&cluster, "n2").await);
+    assert_eq!(clone.sql("SELECT state FROM outpost_entities").await, ["1"]);
+
+    cluster.admin("n2").adopt_store(AdoptStoreRequest::default()).await.unwrap();
+    wait_for_readiness(&cluster, "n2", true).await;
+    assert_eq!(eventually(&counters, add("ada", 100)).await, 1);
+    assert_eq!(engine.sql("SELECT state FROM outpost_entities").await, ["11"]);
+}
+
+/// INV-11 and INV-20.
 #[tokio::test]
 async fn crashed_node_does_not_keep_the_cluster_from_following_a_database_restart_on_postgres() {
     let mut server = Postgres::start().await;
-    let setup = nodes(2).voters(1).set("store.url", &server.url()).set("cluster.lease_duration", "2s");
+    let setup = nodes(2).set("store.url", &server.url()).set("cluster.lease_duration", "2s");
     let (mut cluster, counters, _) = start(setup, PLAIN, DURABLE).await;
     counters.add(add("ada", 1)).await.unwrap();
+    cluster.move_module("counter", "n2").await;
     cluster.kill("n2");
     server.crash();
     server.resume().await;
+    wait_for_loss(&cluster, "the last commits of n2 may have been lost").await;
     wait_serving(&cluster, "counter", |it| it.shards_on("n1").count() == 4).await;
     assert_eq!(eventually(&counters, add("ada", 0)).await, 1);
 }
@@ -104,15 +171,17 @@ async fn shards_leave_a_node_that_is_cut_off_but_stay_if_all_nodes_are_on_postgr
     let setup = setup.set_on("n2", "store.url", &server.url_at(proxy.address.port()));
     let (cluster, counters, _) = start(setup, PLAIN, DURABLE).await;
     cluster.move_module("counter", "n2").await;
-    let before = wait_serving(&cluster, "counter", |it| it.shards_on("n2").count() == 4).await;
 
     server.crash();
     status_line(&cluster, "Connection refused").await;
-    // Writes wait for `store.timeout`, which is longer than the cluster would wait before moving a shard.
+    // The call waits for longer than a failover would take.
     counters.add(add("ada", 0)).await.unwrap_err();
     server.resume().await;
+    eventually(&counters, add("ada", 0)).await;
     healthy(&cluster).await;
-    assert_eq!(wait_serving(&cluster, "counter", |_| true).await.epoch, before.epoch, "no shard should have moved");
+    let after = wait_serving(&cluster, "counter", |_| true).await;
+    assert_eq!(after.shards_on("n2").count(), 4, "no shard should have moved");
+    assert_eq!(after.state_loss, None);
 
     proxy.hold_responses(0).await;
     // Several calls per key, so that some of them wait for the entity rather than for the store.
@@ -121,9 +190,23 @@ async fn shards_leave_a_node_that_is_cut_off_but_stay_if_all_nodes_are_on_postgr
     for status in added.iter().filter_map(|result| result.as_ref().err()) {
         assert!(!outcome_and_reason(status).contains("entity-"), "{status}");
     }
-    status_line(&cluster, "on n2, the store at").await;
-    wait_serving(&cluster, "counter", |it| it.shards_on("n1").count() == 4).await;
-    assert!(join_all(keys.iter().map(|key| counters.add(add(key, 1)))).await.iter().all(Result::is_ok));
+    let has_failed_over = |view: &_| match module(view, "counter")? {
+        counter if counter.state == "serving" && counter.shards_on("n1").count() == 4 => Ok(()),
+        counter => Err(counter.state.clone()),
+    };
+    cluster.wait_until("the failover", has_failed_over).await;
+    for node in ["n1", "n2"] {
+        let counters: CounterHandle = cluster.handle(node);
+        for added in join_all(keys.iter().map(|key| counters.add(add(key, 1)))).await {
+            added.unwrap_or_else(|status| panic!("a call through {node} failed: {status}"));
+        }
+    }
+    status_line_at(&cluster, "n2", "on n2, the store at").await;
+    let names_the_cause = |view: &Cluster| {
+        let is_shown = view.problems.iter().any(|line| line.contains("on n2, ") && line.contains("is unreachable"));
+        if is_shown { Ok(()) } else { Err(view.problems.join("\n")) }
+    };
+    cluster.wait_until("the cause in the status of the other node", names_the_cause).await;
 }
 
 /// INV-17.

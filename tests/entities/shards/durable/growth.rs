@@ -157,7 +157,7 @@ async fn retained_wal_is_reported_and_restricted_views_are_skipped_on_postgres()
 
 #[tokio::test]
 async fn sqlite_log_behind_a_long_reader_is_reported() {
-    let (cluster, _, _) = start(with_store(1), PLAIN, DURABLE).await;
+    let (cluster, _, _) = start(nodes(1), PLAIN, DURABLE).await;
     let reader = database(&cluster);
     reader.execute_batch("BEGIN; SELECT count(*) FROM outpost_entities").unwrap();
     let fill = "PRAGMA synchronous = OFF; CREATE TABLE filler AS SELECT zeroblob(65 << 20)";

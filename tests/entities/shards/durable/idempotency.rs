@@ -67,7 +67,7 @@ async fn concurrent_duplicates_take_effect_once(engine: Engine) {
 
 #[tokio::test]
 async fn key_identifies_a_call_in_every_protocol_and_through_every_node() {
-    let (cluster, counters, _) = start(with_store(2), PLAIN, DURABLE).await;
+    let (cluster, counters, _) = start(nodes(2), PLAIN, DURABLE).await;
     let longest = "k".repeat(255);
     let quoted = format!("\"{longest}\"");
     let message = add("ada", 5).encode_to_vec();
@@ -95,7 +95,7 @@ async fn key_is_scoped_to_client_and_entity() {
     let issuer = TokenIssuer::new("first");
     let keys = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&keys, key_set(&[&issuer])).unwrap();
-    let setup = with_store(1).set("auth.jwt.keys", keys.path().to_str().unwrap()).set("auth.jwt.issuer", ISSUER);
+    let setup = nodes(1).set("auth.jwt.keys", keys.path().to_str().unwrap()).set("auth.jwt.issuer", ISSUER);
     let setup = setup.set("auth.jwt.audiences", &format!("[\"{AUDIENCE}\"]"));
     let (cluster, counters, _) = start(setup, PLAIN, STORED).await;
     let mut client = CounterClient::new(cluster.client("n1"));
@@ -113,7 +113,7 @@ async fn key_is_scoped_to_client_and_entity() {
 
 #[tokio::test]
 async fn invalid_key_is_rejected_only_by_methods_that_use_it() {
-    let (_cluster, counters, _) = start(with_store(1), PLAIN, DURABLE).await;
+    let (_cluster, counters, _) = start(nodes(1), PLAIN, DURABLE).await;
     let too_long = "k".repeat(256);
     for values in [&[""][..], &["\"\""], &["\"open"], &["two words"], &[too_long.as_str()], &["key", "key"]] {
         let request = || {
@@ -132,7 +132,7 @@ async fn invalid_key_is_rejected_only_by_methods_that_use_it() {
 
 #[tokio::test]
 async fn retry_runs_again_if_nothing_was_committed() {
-    let (cluster, counters, _) = start(with_store(1), PLAIN, DURABLE).await;
+    let (cluster, counters, _) = start(nodes(1), PLAIN, DURABLE).await;
     let step = Step { then: Some(Box::new(add("bob", 1))), ..add("ada", 1) };
     // The method returns the error of its nested call.
     refuse_saves(&cluster, "true");
@@ -156,7 +156,7 @@ async fn in_memory_entity_ignores_the_key() {
 
 #[tokio::test]
 async fn nested_call_does_not_inherit_the_key() {
-    let (_cluster, counters, _) = start(with_store(1), PLAIN, DURABLE).await;
+    let (_cluster, counters, _) = start(nodes(1), PLAIN, DURABLE).await;
     for caller in ["ada", "eve"] {
         counters.add(with_key(Step { then: Some(Box::new(add("bob", 1))), ..add(caller, 1) }, "key")).await.unwrap();
     }

@@ -76,12 +76,8 @@ async fn role_that_cannot_create_tables_works_once_an_administrator_has_run_the_
         )
         .await;
     let url = format!("postgres://My-App@127.0.0.1:{}/shop", server.port);
-    let cluster = nodes(1).set("store.url", &url).start(|| post::app(&Arc::default())).await;
-    let remedy = |view: &_| {
-        let problems = module(view, "source")?.problems.join("\n");
-        if problems.contains("`store-schema --grant ROLE`") { Ok(()) } else { Err(problems) }
-    };
-    cluster.wait_until("the remedy", remedy).await;
+    let error = connection_error(ConfigSources::on_free_ports().set("store.url", &url)).await;
+    assert!(error.contains("`store-schema --grant ROLE`"), "{error}");
 
     let script = script(&["--grant", "My-App"]).await;
     server.sql(&script).await;
@@ -93,6 +89,7 @@ async fn role_that_cannot_create_tables_works_once_an_administrator_has_run_the_
                       has_sequence_privilege('My-App', 'outpost_outbox_numbers', 'USAGE')";
     assert_eq!(server.sql(privileges).await, ["f|f|t"]);
 
+    let cluster = nodes(1).set("store.url", &url).start(|| post::app(&Arc::default())).await;
     for name in ["source", "sink"] {
         wait_serving(&cluster, name, |_| true).await;
     }
@@ -291,7 +288,7 @@ async fn node_refuses_a_database_of_0_2_and_changes_nothing(engine: Engine) {
     let plain = ConfigSources::on_free_ports().set("store.url", &engine.url());
     let mut configurations = vec![plain.clone()];
     if let Engine::Postgres(server) = &engine {
-        // A diskless node looks for its cluster record first.
+        // A node that may have peers checks its secret against the cluster record first.
         configurations.push(plain.set("cluster.secret", "c81e4b07d9a3f6520b7e8d14a6c9f350"));
         let error = session(server).await.batch_execute(&script(&[]).await).await.unwrap_err();
         assert!(error.as_db_error().unwrap().message().contains("created by Outpost 0.2"), "{error:?}");
@@ -317,7 +314,7 @@ async fn node_serves_on_a_newer_schema(engine: Engine) {
     let mut migration = "UPDATE outpost_store SET schema_version = 1000".to_owned();
     let for_queries = ["index_entries", "index_ranges", "indexes", "collections", "collection_rows", "deletions"];
     let tables = ["store", "fence", "positions", "activations", "entities", "answers", "outbox"];
-    for table in tables.into_iter().chain(for_queries) {
+    for table in tables.into_iter().chain(for_queries).chain(["cluster", "log", "leases"]) {
         migration += &format!("; ALTER TABLE outpost_{table} ADD COLUMN added INTEGER NOT NULL DEFAULT 0");
     }
     engine.sql(&migration).await;

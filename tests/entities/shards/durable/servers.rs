@@ -28,18 +28,19 @@ async fn node_checks_the_certificate_and_waits_for_the_right_password() {
 
     let url = format!("postgres://shop@localhost:{}/shop", server.port);
     let password = authority.write("password", "wrong\n");
-    let setup = nodes(2)
+    let ca_file = authority.write("root.pem", authority.pem());
+    let sources = ConfigSources::on_free_ports().set("store.password_file", password.to_str().unwrap());
+    let error = connection_error(sources.clone().set("store.url", &format!("{url}?sslmode=verify-full"))).await;
+    assert!(error.contains("`sslrootcert=FILE`"), "{error}");
+    let error = connection_error(sources.set("store.url", &url).set("store.ca_file", ca_file.to_str().unwrap())).await;
+    assert!(error.contains("password authentication failed"), "{error}");
+
+    let setup = nodes(1)
+        .set("store.url", &url)
         .set("store.password_file", password.to_str().unwrap())
-        .set_on("n1", "store.url", &format!("{url}?sslmode=verify-full"))
-        .set_on("n2", "store.url", &url)
-        .set_on("n2", "store.ca_file", authority.write("root.pem", authority.pem()).to_str().unwrap());
-    let cluster = setup.start(|| app(DURABLE(counter(&Arc::default(), PLAIN)))).await;
-    let explained =
-        cluster.any_admin().explain(ExplainRequest { module: "counter".to_owned() }).await.unwrap().into_inner();
-    assert!(explained.nodes[0].reason.contains("`sslrootcert=FILE`"), "{explained:?}");
-    assert!(explained.nodes[1].reason.contains("password authentication failed"), "{explained:?}");
-    authority.write("password", "sesame\n");
-    wait_serving(&cluster, "counter", |it| it.shards_on("n2").count() == 4).await;
+        .set("store.ca_file", ca_file.to_str().unwrap());
+    let fix_password = || drop(authority.write("password", "sesame\n"));
+    let cluster = start_after_rejection(setup, &server, "password authentication failed", fix_password).await;
     many_changes(&cluster.handle("n1")).await;
     let sessions = server.sql("SELECT pid FROM pg_stat_activity JOIN pg_stat_ssl USING (pid) WHERE ssl").await;
     assert!((2..=8).contains(&sessions.len()), "{sessions:?}");
@@ -114,7 +115,7 @@ async fn failover_that_loses_commits_is_reported() {
     primary.crash();
     standby.resume().await;
     standby.sql("SELECT pg_promote()").await;
-    cluster.wait_until("the loss", |view| module(view, "counter")?.state_loss.clone().ok_or_else(String::new)).await;
+    wait_for_loss(&cluster, "lost acknowledged commits").await;
     assert_eq!(eventually(&counters, add("ada", 0)).await, 1);
 }
 

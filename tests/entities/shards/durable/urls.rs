@@ -28,35 +28,29 @@ fn write_self_signed(dir: &Authority, name: &str, common_name: &str) -> [String;
     [certificate, dir.write(&format!("{name}.key"), &key.serialize_pem())].map(|path| path.display().to_string())
 }
 
-/// Starts a node with `postgres://{url}`. The URL must have a query, to which the server's port is added.
-async fn start_node(server: &Postgres, url: &str, application: &str) -> TestCluster {
-    // Each node forms a new cluster, which would refuse to take over the shards of the previous one.
-    server.sql("DO $$ BEGIN DELETE FROM outpost_fence; EXCEPTION WHEN undefined_table THEN END $$").await;
-    let url = format!("postgres://{url}&port={}&dbname=shop&application_name={application}", server.port);
-    nodes(1).set("store.url", &url).start(|| app(counter(&Arc::default(), PLAIN).state(StateClass::Durable))).await
-}
-
-async fn connection_error(cluster: &TestCluster) -> Option<String> {
-    let request = ExplainRequest { module: "counter".to_owned() };
-    let node = cluster.any_admin().explain(request).await.unwrap().into_inner().nodes.remove(0);
-    (!node.eligible).then_some(node.reason)
+/// Returns `postgres://{url}`. The URL must have a query, to which the server's port is added.
+fn full_url(server: &Postgres, url: &str, application: &str) -> String {
+    format!("postgres://{url}&port={}&dbname=shop&application_name={application}", server.port)
 }
 
 /// Checks that the node's error, or else the protocol that the server sees it use, contains `expected`.
 async fn check(server: &Postgres, url: &str, expected: &str) {
     let application = format!("{:x}", rand::random::<u64>());
-    let mut cluster = start_node(server, url, &application).await;
-    let protocols = format!(
-        "SELECT DISTINCT 'connected over ' || CASE WHEN client_addr IS NULL THEN 'socket' \
-         ELSE coalesce(version, 'TCP') END FROM pg_stat_activity JOIN pg_stat_ssl USING (pid) \
-         WHERE application_name = '{application}'"
-    );
-    let outcome = match connection_error(&cluster).await {
-        Some(error) => error,
-        None => server.sql(&protocols).await.join(", "),
+    let url = full_url(server, url, &application);
+    let outcome = if expected.starts_with("connected over ") {
+        let (mut cluster, ..) = start(nodes(1).set("store.url", &url), PLAIN, DURABLE).await;
+        let protocols = format!(
+            "SELECT DISTINCT 'connected over ' || CASE WHEN client_addr IS NULL THEN 'socket' \
+             ELSE coalesce(version, 'TCP') END FROM pg_stat_activity JOIN pg_stat_ssl USING (pid) \
+             WHERE application_name = '{application}'"
+        );
+        let protocols = server.sql(&protocols).await.join(", ");
+        cluster.stop("n1").await;
+        protocols
+    } else {
+        connection_error(ConfigSources::on_free_ports().set("store.url", &url)).await
     };
     assert!(outcome.contains(expected) && !outcome.contains("sesame"), "{url}: expected `{expected}`, got: {outcome}");
-    cluster.stop("n1").await;
 }
 
 async fn restart_with_certificate(server: &mut Postgres, certificate: &str, key: &str) {
@@ -126,11 +120,12 @@ async fn check_client_certificate(server: &Postgres, dir: &Authority, trusted_ce
     check(server, "certified@localhost?sslmode=require", "requires a valid client certificate").await;
     let [certificate, key] = write_self_signed(dir, "rotated", "certified");
     let url = format!("certified@localhost?sslmode=require&sslcert={certificate}&sslkey={key}");
-    let mut cluster = start_node(server, &url, "outpost").await;
-    assert!(connection_error(&cluster).await.is_some());
-    fs::copy(trusted_certificate, certificate).unwrap();
-    fs::copy(trusted_key, key).unwrap();
-    wait_serving(&cluster, "counter", |_| true).await;
+    let setup = nodes(1).set("store.url", &full_url(server, &url, "outpost"));
+    let replace_files = || {
+        fs::copy(trusted_certificate, certificate).unwrap();
+        fs::copy(trusted_key, key).unwrap();
+    };
+    let mut cluster = start_after_rejection(setup, server, "could not accept SSL connection", replace_files).await;
     cluster.handle::<CounterHandle>("n1").add(add("ada", 1)).await.unwrap();
     cluster.stop("n1").await;
 }

@@ -6,6 +6,8 @@ use crate::world::Broken;
 
 /// Duration of a lease, in ticks. Two is the minimum that allows a lease to be renewed before it expires.
 pub(super) const LEASE: u8 = 2;
+/// Maximum number of instances in a run.
+const INSTANCES: usize = 3;
 
 /// One run of one copy of the database. Instances are numbered in the order in which they start.
 pub(super) type Instance = u8;
@@ -13,46 +15,81 @@ pub(super) type Instance = u8;
 /// The epoch of the module: a range, and a number within it.
 pub(super) type Epoch = (Instance, u8);
 
-/// The result of applying the placement log.
+/// The placement log, and the result of applying it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub(super) struct Placement {
-    /// Position of the last entry.
-    pub(super) index: u8,
-    /// The instance that was adopted last.
-    pub(super) adopted: Instance,
-    pub(super) owner: usize,
+    /// Number of entries that were appended in each instance. This stands in for the IDs of the entries.
+    pub(super) lengths: [u8; INSTANCES],
+    /// The instance in which the last `ChangeStore` entry was appended.
+    pub(super) instance: Instance,
+    pub(super) is_recovering: bool,
+    pub(super) is_registered: [bool; 2],
+    pub(super) owner: u8,
+    /// Number of times that the owner has changed.
+    pub(super) owner_changes: u8,
+}
+
+impl Placement {
+    /// Returns `true` if this log starts with all entries of `earlier`.
+    pub(super) fn contains(&self, earlier: &Self) -> bool {
+        let last = earlier.lengths.iter().rposition(|length| *length > 0).unwrap_or(0);
+        self.lengths[..last] == earlier.lengths[..last] && self.lengths[last] >= earlier.lengths[last]
+    }
+
+    pub(super) fn is_owner(&self, id: usize) -> bool {
+        usize::from(self.owner) == id
+    }
+
+    pub(super) fn assign(&mut self, id: usize) {
+        self.owner = id as u8;
+        self.owner_changes += 1;
+    }
+}
+
+/// A node's lease row. Its sequence number is represented by [`Watch::is_unchanged`] and [`Release::is_overtaken`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub(super) struct LeaseRow {
+    pub(super) is_released: bool,
+    /// The instance whose `ChangeStore` entry the node has reported as applied, while it still had a lease.
+    pub(super) reported: Instance,
 }
 
 /// The contents of the database.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub(super) struct Tables {
     pub(super) log: Placement,
-    /// A column of each node's lease row: the position of the last entry that evicted the node.
-    pub(super) evicted_at: [u8; 2],
+    pub(super) rows: [LeaseRow; 2],
 }
 
 /// A renewal that is in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Renewal {
     pub(super) instance: Instance,
-    /// The log in the statement's snapshot, which it takes before it waits for the lock on the lease row.
-    pub(super) log: Placement,
+    /// The value for [`LeaseRow::reported`].
+    pub(super) report: Instance,
+    /// The log, once the renewal has read it.
+    pub(super) log: Option<Placement>,
     /// Number of ticks until a lease has passed since the renewal was sent.
     pub(super) remaining: u8,
-    /// Whether the statement has updated the lease row, so that only its response is outstanding.
+    /// Whether the lease row has been updated, so that only the response is outstanding.
     pub(super) is_committed: bool,
 }
 
-/// A node's wait for the other node's heartbeat.
-///
-/// The real heartbeat is a counter, but nodes only compare it for equality.
+/// A release that is on its way to the store. The sender doesn't wait for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Release {
+    /// Whether a write with a higher sequence number has reached the lease row.
+    pub(super) is_overtaken: bool,
+}
+
+/// A node's wait for a change of the other node's lease row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Watch {
     /// Number of ticks until the node may evict the other one.
     pub(super) remaining: u8,
-    /// Whether the heartbeat is still as the node first read it. The node only finds out by reading it again.
+    /// Whether the row is still as the node first read it. The node only finds out by reading it again.
     pub(super) is_unchanged: bool,
-    /// Whether the node has read the heartbeat since the last tick.
+    /// Whether the node has read the row since the last tick.
     pub(super) is_fresh: bool,
 }
 
@@ -61,8 +98,12 @@ pub(super) struct Watch {
 pub(super) enum Entry {
     /// Evicts the other node, and assigns the module to the sender.
     Eviction { is_unchanged: bool },
-    /// Adopts the instance, and moves the module's epoch into a new range.
-    Adoption,
+    /// An eviction that has checked the lease row without locking it.
+    CheckedEviction,
+    /// Moves the module's epoch into a new range, and starts a recovery.
+    ChangeStore,
+    /// Ends the recovery.
+    RecoverStore,
 }
 
 /// An entry that is on its way to the store. The sender can no longer cancel it.
@@ -70,8 +111,8 @@ pub(super) enum Entry {
 pub(super) struct Append {
     pub(super) entry: Entry,
     pub(super) instance: Instance,
-    /// Position of the entry that this one must follow.
-    pub(super) after: u8,
+    /// The [`Placement::lengths`] of the log that this entry must follow.
+    pub(super) after: [u8; INSTANCES],
 }
 
 /// A node that has read the store.
@@ -82,25 +123,27 @@ pub(super) struct Node {
     pub(super) view: Placement,
     /// Remaining ticks of the lease.
     pub(super) lease: u8,
-    /// Number of ticks until the node may adopt its instance.
-    pub(super) adoption_delay: u8,
+    /// Number of ticks until the node may end the recovery without the reports of all nodes.
+    pub(super) recovery_delay: u8,
+    /// Whether the node gets no more leases. This only happens without `Rule::EvictedNodeRenews`.
+    pub(super) is_banned: bool,
     pub(super) renewal: Option<Renewal>,
     pub(super) watch: Option<Watch>,
 }
 
 impl Node {
     pub(super) fn is_serving(&self, id: usize) -> bool {
-        self.lease > 0 && self.view.owner == id
+        self.lease > 0 && self.view.is_owner(id)
     }
 
-    /// Returns `true` if the node knows that its instance has been adopted.
+    /// Returns `true` if the node knows that the cluster has recovered in its instance.
     pub(super) fn is_settled(&self) -> bool {
-        self.view.adopted == self.instance
+        self.view.instance == self.instance && !self.view.is_recovering
     }
 
     pub(super) fn tick(&mut self) {
         self.lease = self.lease.saturating_sub(1);
-        self.adoption_delay = self.adoption_delay.saturating_sub(1);
+        self.recovery_delay = self.recovery_delay.saturating_sub(1);
         if let Some(renewal) = &mut self.renewal {
             renewal.remaining = renewal.remaining.saturating_sub(1);
         }
@@ -116,11 +159,13 @@ impl Node {
 pub struct Budget {
     /// Planned moves of the module.
     pub moves: u8,
-    /// Evictions of a node that is slow rather than dead.
+    /// Evictions of a node that is still running.
     pub suspicions: u8,
+    /// Releases of a lease.
+    pub releases: u8,
     /// Node crashes.
     pub crashes: u8,
-    /// Failovers and restores of the database.
+    /// Failovers and restores of the database. At most two are supported.
     pub failovers: u8,
 }
 
@@ -131,6 +176,8 @@ pub struct World {
     pub(super) nodes: [Option<Node>; 2],
     /// Each node's pending entry, which outlives the node.
     pub(super) appends: [Option<Append>; 2],
+    /// Each node's pending release, which also outlives the node.
+    pub(super) releases: [Option<Release>; 2],
     pub(super) instance: Instance,
     pub(super) primary: Tables,
     /// The standby or backup, which can be arbitrarily old.
@@ -141,18 +188,21 @@ pub struct World {
     /// For the checks only: the number of consecutive ticks in which each node could have renewed its lease but didn't.
     pub(super) missed_ticks: [u8; 2],
     /// For the checks only: the epoch in which the module was last served, and the node that served it.
-    pub(super) last_served: (Epoch, usize),
+    pub(super) last_served: (Epoch, u8),
     pub(super) broken: Option<Broken>,
 }
 
 impl World {
-    pub(super) fn new(budget: Budget) -> Self {
+    pub(super) fn new(budget: Budget, has_newcomer: bool) -> Self {
+        let log = Placement { is_registered: [true, !has_newcomer], ..Placement::default() };
+        let tables = Tables { log, ..Tables::default() };
         Self {
-            nodes: [Some(Node::default()); 2],
+            nodes: [Some(Node { view: log, ..Node::default() }); 2],
             appends: [None; 2],
+            releases: [None; 2],
             instance: 0,
-            primary: Tables::default(),
-            standby: Tables::default(),
+            primary: tables,
+            standby: tables,
             is_down: false,
             budget,
             missed_ticks: [0; 2],
@@ -165,21 +215,28 @@ impl World {
         self.nodes[id].as_mut().expect("only a running node takes steps")
     }
 
+    /// Adds an entry to the log, and returns the log so that the caller can apply the entry's effect.
+    pub(super) fn extend_log(&mut self) -> &mut Placement {
+        self.primary.log.lengths[usize::from(self.instance)] += 1;
+        &mut self.primary.log
+    }
+
     /// Returns the nodes that admit calls to the module.
-    pub(super) fn serving(&self) -> Vec<(usize, Node)> {
+    pub(super) fn serving(&self) -> Vec<Node> {
         let mut serving = Vec::new();
         for (id, node) in self.nodes.into_iter().enumerate() {
             if let Some(node) = node
                 && node.is_serving(id)
             {
-                serving.push((id, node));
+                serving.push(node);
             }
         }
         serving
     }
 
-    /// Increments a node's heartbeat, which invalidates everything that the other node has read of it.
-    pub(super) fn beat(&mut self, id: usize) {
+    /// Writes a node's lease row, which invalidates everything that the other node has read of it.
+    pub(super) fn write_row(&mut self, id: usize, row: LeaseRow) {
+        self.primary.rows[id] = row;
         self.missed_ticks[id] = 0;
         if let Some(Node { watch: Some(watch), .. }) = &mut self.nodes[1 - id] {
             watch.is_unchanged = false;
@@ -192,21 +249,28 @@ impl World {
 
 impl fmt::Display for Placement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "entry {} (owner {}, adopted instance {})", self.index, self.owner, self.adopted)
+        write!(f, "entry {} (owner {}, instance {}", self.lengths.iter().sum::<u8>(), self.owner, self.instance)?;
+        if self.is_recovering {
+            f.write_str(", recovering")?;
+        }
+        if !self.is_registered[1] {
+            f.write_str(", process 1 not registered")?;
+        }
+        f.write_str(")")
     }
 }
 
 impl fmt::Display for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "on instance {} at {}, lease {}", self.instance, self.view, self.lease)?;
-        if let Some(Renewal { log, remaining, .. }) = self.renewal {
-            write!(f, ", renewing for {remaining} at entry {}", log.index)?;
+        if let Some(Renewal { remaining, .. }) = self.renewal {
+            write!(f, ", renewing for {remaining}")?;
         }
         if let Some(Watch { remaining, .. }) = self.watch {
             write!(f, ", may evict in {remaining}")?;
         }
         if !self.is_settled() {
-            write!(f, ", may adopt in {}", self.adoption_delay)?;
+            write!(f, ", may end the recovery in {}", self.recovery_delay)?;
         }
         Ok(())
     }

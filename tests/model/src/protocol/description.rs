@@ -51,7 +51,7 @@ fn describe(world: &World) -> Vec<String> {
             (false, _) => "down",
             (_, Lease::None) => "no lease",
             (_, Lease::Granted { .. }) => "lease granted",
-            (_, Lease::Held { .. }) => "lease",
+            (_, Lease::Held) => "lease",
             (_, Lease::Suspended) => "lease expired, clock stopped",
         });
         if let Some(instance) = host.instance {

@@ -55,9 +55,9 @@ impl Protocol {
                 }
             });
         }
-        if world.budget.elections > 0 {
-            go(Step::Elect, &|new| {
-                new.budget.elections -= 1;
+        if world.budget.leader_changes > 0 {
+            go(Step::ChangeLeader, &|new| {
+                new.budget.leader_changes -= 1;
                 for proposal in new.proposals.iter_mut().flatten() {
                     if let Proposal::Assign { leads, hold, .. } = proposal {
                         *leads = false;
@@ -77,8 +77,8 @@ impl Protocol {
         let host = &world.hosts[index(owner)];
         let waited = match host.lease {
             Lease::None | Lease::Suspended => true,
-            Lease::Held { old } => old,
-            Lease::Granted { old, .. } => old || !self.has(Rule::CountFromAsking),
+            Lease::Held => false,
+            Lease::Granted { .. } => !self.has(Rule::CountFromAsking),
         };
         waited || !self.has(Rule::WaitForLease) || (!host.heard && !self.has(Rule::NewLeaderWaits))
     }
@@ -138,7 +138,7 @@ impl Protocol {
                 Some(Proposal::Assign { expect, to, leads, .. }) => {
                     let current = expect == log.version || !self.has(Rule::CasOnVersion);
                     let in_force = world.incarnation(to.host) == to && self.others(log, to).next().is_some();
-                    if current && in_force && (leads || !self.has(Rule::FailoverInTerm)) {
+                    if current && in_force && (leads || !self.has(Rule::FailoverNeedsHold)) {
                         next.push(changed(world, Step::CommitAssign { to: to.host }, &|new| {
                             new.proposals[slot] = None;
                             self.assign(new, to);

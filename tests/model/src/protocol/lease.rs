@@ -27,19 +27,14 @@ impl Protocol {
                     go(Step::Renew(id), &|new| {
                         let must = new.log.version;
                         let host = &mut new.hosts[index(id)];
-                        host.lease = Lease::Granted { must, old: false };
+                        host.lease = Lease::Granted { must };
                         host.heard = true;
                     });
                 }
-                if !self.has(Rule::GrantConfirmed) && world.budget.elections < self.budget.elections {
-                    go(Step::RenewByOldLeader(id), &|new| {
-                        new.hosts[index(id)].lease = Lease::Granted { must: 0, old: true };
-                    });
-                }
             }
-            Lease::Granted { must, old } => {
+            Lease::Granted { must } => {
                 if must_apply(must) {
-                    go(Step::TakeLease(id), &|new| new.hosts[index(id)].lease = Lease::Held { old });
+                    go(Step::TakeLease(id), &|new| new.hosts[index(id)].lease = Lease::Held);
                 }
                 if world.budget.lease_ends > 0 && self.has(Rule::CountFromAsking) {
                     go(Step::LeaseEnds(id), &|new| {
@@ -48,7 +43,7 @@ impl Protocol {
                     });
                 }
             }
-            Lease::Held { .. } => {
+            Lease::Held => {
                 if world.budget.lease_ends > 0 {
                     go(Step::LeaseEnds(id), &|new| {
                         new.budget.lease_ends -= 1;
@@ -71,7 +66,7 @@ impl Protocol {
                     go(Step::Resume(id), &|new| {
                         let host = &mut new.hosts[index(id)];
                         host.view = new.log;
-                        host.lease = Lease::Held { old: false };
+                        host.lease = Lease::Held;
                         host.heard = true;
                     });
                 }

@@ -19,7 +19,7 @@ impl Protocol {
         for proposal in &mut world.proposals {
             // The log is bound to reject these proposals, and it makes no difference when it does.
             let vain = match proposal {
-                Some(Proposal::Assign { leads: false, .. }) if self.has(Rule::FailoverInTerm) => true,
+                Some(Proposal::Assign { leads: false, .. }) if self.has(Rule::FailoverNeedsHold) => true,
                 Some(Proposal::Assign { to, .. }) if in_force[index(to.host)] != *to => true,
                 Some(Proposal::Assign { expect, .. } | Proposal::OfHost { expect, .. }) => {
                     *expect != log.version && self.has(Rule::CasOnVersion)
@@ -98,7 +98,7 @@ impl Protocol {
         self.trim_view(world, id);
         let host = &mut world.hosts[index(id)];
         host.heard |= self.has(Rule::NewLeaderWaits);
-        if let Lease::Granted { must, .. } = &mut host.lease
+        if let Lease::Granted { must } = &mut host.lease
             && host.view.version >= *must
         {
             *must = 0;

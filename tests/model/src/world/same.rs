@@ -42,7 +42,7 @@ impl World {
             record(&mut host.view);
         }
         for host in &mut self.hosts {
-            if let Lease::Granted { must, .. } = &mut host.lease {
+            if let Lease::Granted { must } = &mut host.lease {
                 visit(must);
             }
             if let Some(instance) = &mut host.instance {

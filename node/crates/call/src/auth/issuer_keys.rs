@@ -92,23 +92,12 @@ impl IssuerKeys {
         self.validator.load()
     }
 
-    /// Returns the JSON text of the current JWK Set.
-    pub fn key_set(&self) -> String {
-        String::from_utf8_lossy(&self.key_set.lock()).into_owned()
-    }
-
     /// Fetches the keys for the first time.
     ///
     /// # Errors
-    /// Returns the last error if several attempts fail and there are no usable fallback keys. A node without keys would
-    /// reject every token, so it must not start and replace one that works.
+    /// Returns the last error if several attempts fail. A node without keys would reject every token, so it must not
+    /// start and replace one that works.
     pub async fn load(&self) -> Result<(), TrustError> {
-        let fallback = Bytes::from(self.settings.fallback_keys.clone());
-        if let Ok(validator) = JwtValidator::new(&fallback, &self.settings) {
-            self.install(validator, fallback);
-            self.set_fault(self.refresh().await.err().map(|error| error.to_string()));
-            return Ok(());
-        }
         for _ in 1..STARTUP_ATTEMPTS {
             if self.refresh().await.is_ok() {
                 return Ok(());

@@ -23,34 +23,24 @@ pub trait EntityAdmin: fmt::Debug + Send + Sync {
 /// depend on the store's error type.
 #[async_trait::async_trait]
 pub trait StoreAdmin: fmt::Debug + Send + Sync {
-    async fn entities(
-        &self,
-        recorded: Option<&str>,
-        request: &admin::EntitiesRequest,
-    ) -> Result<admin::EntitiesResponse, BoxError>;
+    async fn entities(&self, request: &admin::EntitiesRequest) -> Result<admin::EntitiesResponse, BoxError>;
 
     /// Lists the deliveries that exist only in the store: failed calls and upcoming reminders.
     ///
     /// The returned entries do not have their shard filled in.
     async fn deliveries(
         &self,
-        recorded: Option<&str>,
         selection: &DeliverySelector,
         limit: usize,
     ) -> Result<admin::DeliveriesResponse, BoxError>;
 
     /// Returns access to the module's indexes and collections, or `None` if it has no entities.
-    fn browser(&self, recorded: Option<&str>) -> Result<Option<&dyn DataBrowser>, BoxError>;
+    fn browser(&self) -> Result<Option<&dyn DataBrowser>, BoxError>;
 
     fn has_delete_hook(&self) -> bool;
 
     /// Returns access to the deleted prefixes of some or all modules.
-    fn prefixes(
-        &self,
-        recorded: Option<&str>,
-        scope: PrefixScope,
-        clock: ClusterClock,
-    ) -> Result<Box<dyn PrefixAdmin>, BoxError>;
+    fn prefixes(&self, scope: PrefixScope, clock: ClusterClock) -> Result<Box<dyn PrefixAdmin>, BoxError>;
 }
 
 /// The modules that a deletion applies to.

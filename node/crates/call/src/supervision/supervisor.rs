@@ -246,7 +246,7 @@ impl Supervisor {
         let text = truncate_message(text);
         let is_notable = record.history.add(now, clock::wall(), incident, subject, &text);
         if is_notable {
-            // The queue can fill up while there is no leader. Dropping the notice is fine, because the incident is
+            // The queue can fill up while the store is unreachable. Dropping the notice is fine, because the incident is
             // still visible in the history and metrics.
             let _ =
                 self.notices.try_send(Notice { module: self.module().clone(), kind: incident.kind().to_owned(), text });

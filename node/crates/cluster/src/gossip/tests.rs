@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use outpost_identity::gossip::GossipKey;
-use outpost_proto::id::{Epoch, Timestamp};
+use outpost_proto::id::Epoch;
 use tokio::{
     net::UdpSocket,
     time::{Instant, timeout},
 };
 
 use super::*;
-use crate::{InstanceStage, NodeIdentity};
+use crate::InstanceStage;
 
 const ROUND: Duration = Duration::from_millis(50);
 /// Failure detector threshold. This amounts to two seconds of silence, which is longer than stalls on a busy machine.
@@ -31,23 +31,17 @@ async fn free_address() -> SocketAddr {
     UdpSocket::bind(SocketAddr::from((own, 0))).await.unwrap().local_addr().unwrap()
 }
 
-fn options(name: &str, address: SocketAddr, generation: u64, seeds: &[SocketAddr]) -> GossipOptions {
+fn options(name: &str, address: SocketAddr, generation: u64, peers: &[SocketAddr]) -> GossipOptions {
     GossipOptions {
-        remembered: Vec::new(),
         node: node(name),
         cluster: "test".to_owned(),
         listen: address,
-        seeds: Seeds::new(seeds.iter().map(ToString::to_string).collect(), None, vec![address]),
+        peers: watch::channel(peers.to_vec()).1,
         gossip_keys: None,
         switch: None,
         interval: ROUND,
         phi: PHI,
-        own: Member {
-            application: "shop".to_owned(),
-            raft_id: 1 + generation,
-            cluster: String::new(),
-            ..Member::new(generation, address)
-        },
+        own: Member { application: "shop".to_owned(), cluster: String::new(), ..Member::new(generation, address) },
     }
 }
 
@@ -90,7 +84,7 @@ async fn node_sees_itself_immediately() {
     let members = nodes[0].0.members().borrow().clone();
     assert_eq!(alive(&members), ["n-0"]);
     let own = &members[&node("n-0")];
-    assert_eq!((own.application.as_str(), own.generation, own.raft_id), ("shop", 1, 2));
+    assert_eq!((own.application.as_str(), own.generation), ("shop", 1));
 }
 
 #[tokio::test]
@@ -253,19 +247,6 @@ async fn restarted_node_replaces_previous_process_immediately() {
 }
 
 #[tokio::test]
-async fn newer_process_supersedes_older_one_of_same_name() {
-    let nodes = nodes(2).await;
-    wait_alive(&nodes[0].0, &["n-0", "n-1"]).await;
-    let older = &nodes[1].0;
-    let newer = Membership::start(options("n-1", free_address().await, 9, &[nodes[0].1])).await.unwrap();
-    assert_eq!(timeout(TIMEOUT, older.superseded()).await.expect("the older process should be superseded"), 9);
-    for membership in [&nodes[0].0, older, &newer] {
-        wait(membership, "the newer process", |members| members[&node("n-1")].generation == 9).await;
-    }
-    assert!(timeout(ROUND * 4, newer.superseded()).await.is_err(), "the newer process should not be superseded");
-}
-
-#[tokio::test]
 async fn clusters_with_different_names_do_not_mix() {
     let nodes = nodes(2).await;
     let outsider =
@@ -277,23 +258,6 @@ async fn clusters_with_different_names_do_not_mix() {
     wait_alive(&third, &["n-0", "n-1", "n-2"]).await;
     assert!(!nodes[0].0.members().borrow().contains_key(&node("z")));
     assert_eq!(outsider.members().borrow().len(), 1);
-}
-
-#[tokio::test]
-async fn seeds_that_appear_in_a_file_are_found() {
-    let nodes = nodes(1).await;
-    // Use a plain socket as the seed. It receives a datagram once the file has been read.
-    let reader = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), reader.local_addr().unwrap().to_string()).unwrap();
-    let late = free_address().await;
-    let seeds = Seeds::new(Vec::new(), Some(file.path().to_owned()), vec![late]);
-    let late = Membership::start(GossipOptions { seeds, ..options("late", late, 1, &[]) }).await.unwrap();
-    timeout(TIMEOUT, reader.recv(&mut [0; 10])).await.expect("the seeds file should be read").unwrap();
-    assert_eq!(alive(&late.members().borrow()), ["late"]);
-    std::fs::write(file.path(), format!("# the first\n{}\n", nodes[0].1)).unwrap();
-    wait_alive(&late, &["late", "n-0"]).await;
-    wait_alive(&nodes[0].0, &["late", "n-0"]).await;
 }
 
 #[tokio::test]
@@ -358,25 +322,6 @@ async fn unusable_gossip_address_is_reported() {
     assert!(text.contains("cluster.advertise"), "{text}");
 }
 
-#[tokio::test]
-async fn restart_raises_generation_even_if_clock_went_back() {
-    let dir = tempfile::TempDir::new().unwrap();
-    let watcher = nodes(1).await;
-    let mut last = 0;
-    for wall in [1_000_000, 5] {
-        let identity = NodeIdentity::load(Some(dir.path()), Timestamp(wall)).unwrap();
-        let options = options("back", free_address().await, identity.generation, &[watcher[0].1]);
-        let back = Membership::start(options).await.unwrap();
-        assert!(identity.generation > last);
-        last = identity.generation;
-        wait(&watcher[0].0, "the restarted node", |members| {
-            members.get(&node("back")).is_some_and(|member| member.alive && member.generation == last)
-        })
-        .await;
-        drop(back);
-    }
-}
-
 /// Captures log output from the current thread, which runs all of a test's tasks.
 #[derive(Clone, Default)]
 struct Log(Arc<std::sync::Mutex<Vec<u8>>>);
@@ -403,30 +348,6 @@ impl Log {
     fn count(&self, text: &str) -> usize {
         String::from_utf8_lossy(&self.0.lock().unwrap()).matches(text).count()
     }
-
-    async fn wait(&self, text: &str) {
-        let logged = async {
-            while self.count(text) == 0 {
-                sleep(ROUND).await;
-            }
-        };
-        timeout(TIMEOUT, logged).await.unwrap_or_else(|_| panic!("timed out waiting for log line `{text}`"));
-    }
-}
-
-#[tokio::test]
-async fn older_process_with_same_name_is_logged_once() {
-    let (log, _guard) = Log::start();
-    let nodes = nodes(2).await;
-    wait_alive(&nodes[0].0, &["n-0", "n-1"]).await;
-    let newer = options("n-1", free_address().await, 9, &[nodes[0].1]);
-    let _newer = Membership::start(GossipOptions { phi: 10.0, ..newer }).await.unwrap();
-    let warning = "an older process with the same node name is still running";
-    log.wait(warning).await;
-    // Adding another node forces a view update, which would trigger any duplicate warning.
-    let later = Membership::start(options("later", free_address().await, 1, &[nodes[0].1])).await.unwrap();
-    wait_alive(&later, &["later", "n-0", "n-1"]).await;
-    assert_eq!(log.count(warning), 1);
 }
 
 /// This can happen when an IP address is reused, since most clusters have a `node-1`.
@@ -450,27 +371,6 @@ async fn node_of_another_cluster_is_ignored_despite_same_name() {
         let members = membership.members().borrow().clone();
         assert_eq!(members.values().map(|member| member.generation).collect::<Vec<_>>(), [generation]);
     }
-    assert!(
-        futures_util::poll!(std::pin::pin!(older.superseded())).is_pending(),
-        "a foreign node should not supersede this one"
-    );
-}
-
-#[tokio::test]
-async fn dead_process_never_supersedes_a_live_one() {
-    let (log, _guard) = Log::start();
-    let mut nodes = nodes(1).await;
-    let dead = Membership::start(options("n-1", free_address().await, 9, &[nodes[0].1])).await.unwrap();
-    wait_alive(&nodes[0].0, &["n-0", "n-1"]).await;
-    drop(dead);
-    wait_alive(&nodes[0].0, &["n-0"]).await;
-    let lower = options("n-1", free_address().await, 5, &[nodes[0].1]);
-    let lower = Membership::start(GossipOptions { phi: 10.0, ..lower }).await.unwrap();
-    tokio::select! {
-        generation = lower.superseded() => panic!("superseded by {generation}, which is dead"),
-        () = log.wait("last used with a higher generation") => {}
-    }
-    nodes.clear();
 }
 
 /// Adds gossip keys to `options`. Each key consists of one byte from `keys`, repeated.

@@ -1,11 +1,11 @@
 //! Validates constraints that the setting types cannot express, such as ranges and dependencies between settings.
 
-use std::{collections::BTreeSet, net::SocketAddr};
+use std::net::SocketAddr;
 
 use outpost_identity::secret::ClusterSecret;
 use tracing_subscriber::filter::LevelFilter;
 
-use super::{AuthSettings, ClientCertificates, ClusterSettings, IngressSettings, Seed, Settings, TrustSettings};
+use super::{AuthSettings, ClientCertificates, ClusterSettings, IngressSettings, Settings, TrustSettings};
 
 /// Validation errors, as `(key, message)` pairs.
 #[derive(Default)]
@@ -105,14 +105,11 @@ impl Settings {
                  set `cluster.secret`, or accept the risk with `cluster.allow_plaintext = true`",
             );
         }
-        if let Some(advertise) = &cluster.advertise {
-            let unspecified = advertise.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified());
-            if unspecified || !matches!(Seed::parse(advertise), Ok(Seed::Host(_))) {
-                errors.add(
-                    "cluster.advertise",
-                    "expected a host and port that other nodes can connect to, such as \"node-1.example:7002\"",
-                );
-            }
+        if cluster.advertise.as_deref().is_some_and(|address| !is_connectable(address)) {
+            errors.add(
+                "cluster.advertise",
+                "expected a host and port that other nodes can connect to, such as \"node-1.example:7002\"",
+            );
         }
         if cluster.listen.address().ip().is_unspecified() && cluster.advertise.is_none() {
             errors.add(
@@ -159,13 +156,6 @@ impl Settings {
                  it; run `outpost secret generate` and give every node the same value",
             );
         }
-        if self.is_diskless() && !self.cluster.initial_voters.is_empty() {
-            errors.add(
-                "cluster.initial_voters",
-                "a node that has `cluster.secret` and `store.url` creates its cluster through the store; remove this \
-                 setting, or set `node.data_dir` to keep the placement log on disk",
-            );
-        }
     }
 
     fn check_log(&self, errors: &mut ValidationErrors) {
@@ -182,6 +172,16 @@ impl Settings {
     }
 }
 
+/// Returns `true` if `address` has the form `HOST:PORT`, and neither part is a wildcard.
+fn is_connectable(address: &str) -> bool {
+    if let Ok(address) = address.parse::<SocketAddr>() {
+        return !address.ip().is_unspecified() && address.port() != 0;
+    }
+    let Some((host, port)) = address.rsplit_once(':') else { return false };
+    let is_name = !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+    is_name && port.parse::<u16>().is_ok_and(|port| port != 0)
+}
+
 /// Returns the first directive in `filter` that is a bare word but not a log level.
 ///
 /// `EnvFilter` treats such a word as a target, so a misspelled level would silently disable all other logs.
@@ -193,10 +193,6 @@ fn unknown_log_level(filter: &str) -> Option<&str> {
 fn check_cluster(cluster: &ClusterSettings, errors: &mut ValidationErrors) {
     if cluster.name.len() > 63 {
         errors.add("cluster.name", "must not exceed 63 bytes");
-    }
-    if !matches!(cluster.max_voters, 1 | 3 | 5) {
-        errors
-            .add("cluster.max_voters", "must be 1, 3 or 5; an even number of voters does not improve fault tolerance");
     }
     if !(50..=10_000).contains(&cluster.gossip_interval.get().as_millis()) {
         errors.add("cluster.gossip_interval", "must be between 50ms and 10s");
@@ -218,15 +214,6 @@ fn check_cluster(cluster: &ClusterSettings, errors: &mut ValidationErrors) {
     }
     if !(1..=300).contains(&cluster.lease_duration.get().as_secs()) {
         errors.add("cluster.lease_duration", "must be between 1s and 5m");
-    }
-    for seed in &cluster.seeds {
-        if let Err(error) = Seed::parse(seed) {
-            errors.add("cluster.seeds", &format!("invalid seed `{seed}`: {error}"));
-        }
-    }
-    let voters: BTreeSet<_> = cluster.initial_voters.iter().collect();
-    if voters.len() != cluster.initial_voters.len() || !matches!(voters.len(), 0 | 1 | 3 | 5) {
-        errors.add("cluster.initial_voters", "must list 1, 3 or 5 distinct node names");
     }
 }
 
@@ -299,6 +286,16 @@ fn check_ingress(ingress: &IngressSettings, errors: &mut ValidationErrors) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn advertised_address_needs_a_host_and_a_port() {
+        for good in ["node-1.example:7002", "10.0.0.1:7002", "[fd00::1]:7002"] {
+            assert!(is_connectable(good), "{good}");
+        }
+        for bad in ["node-1", ":7002", "node-1:0", "10.0.0.1:0", "0.0.0.0:7002", "fd00::1:7002", "http://node-1:7002"] {
+            assert!(!is_connectable(bad), "{bad}");
+        }
+    }
 
     #[test]
     fn bare_word_in_log_filter_must_be_a_level() {

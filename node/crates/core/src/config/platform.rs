@@ -24,14 +24,14 @@ pub(super) fn defaults(tree: &Table, environment: &[(String, String)]) -> Vec<(&
     let mut defaults = Vec::new();
 
     let has_secret = is_set("cluster", "secret");
-    let mut has_store = is_set("store", "url");
+    let mut url = get("store", "url").and_then(Value::as_str).unwrap_or_default();
     // Without a secret, a URL for another kind of database is presumably meant for the application's own pool.
     if get("store", "url").is_none()
-        && let Some((url, origin)) = variable(DATABASE_URL)
-        && (has_secret || url.starts_with("postgres"))
+        && let Some((value, origin)) = variable(DATABASE_URL)
+        && (has_secret || value.starts_with("postgres"))
     {
-        defaults.push(("store.url", quoted(url), origin));
-        has_store = true;
+        defaults.push(("store.url", quoted(value), origin));
+        url = value;
     }
 
     if get("ingress", "listen").is_none()
@@ -45,14 +45,14 @@ pub(super) fn defaults(tree: &Table, environment: &[(String, String)]) -> Vec<(&
         }
     }
 
-    if has_secret && has_store && get("node", "data_dir").is_none() {
-        if get("node", "name").is_none() {
-            defaults.push(("node.name", quoted(&node_name(&hardware::host_name(), rand::random())), Origin::Default));
-        }
-        if get("cluster", "listen").is_none() {
-            let address = std::net::SocketAddr::new(net::own_ip(&hardware::host_name()), super::CLUSTER_PORT);
-            defaults.push(("cluster.listen", quoted(&address.to_string()), Origin::Default));
-        }
+    // Replicas on a platform all have the same settings, so each process needs a name of its own.
+    let is_shared = url.starts_with("postgres") || (has_secret && !url.is_empty());
+    if is_shared && get("node", "name").is_none() {
+        defaults.push(("node.name", quoted(&node_name(&hardware::host_name(), rand::random())), Origin::Default));
+    }
+    if is_shared && has_secret && get("cluster", "listen").is_none() {
+        let address = std::net::SocketAddr::new(net::own_ip(&hardware::host_name()), super::CLUSTER_PORT);
+        defaults.push(("cluster.listen", quoted(&address.to_string()), Origin::Default));
     }
     defaults
 }
@@ -90,7 +90,10 @@ mod tests {
             let environment = [(PORT.to_owned(), "8080".to_owned()), (DATABASE_URL.to_owned(), url.to_owned())];
             defaults(&tree, &environment).into_iter().map(|(key, ..)| key).collect::<Vec<_>>()
         };
-        assert_eq!(keys(Table::new(), "postgres://db"), ["store.url", "ingress.listen", "ingress.allow_plaintext"]);
+        assert_eq!(
+            keys(Table::new(), "postgres://db"),
+            ["store.url", "ingress.listen", "ingress.allow_plaintext", "node.name"]
+        );
         assert_eq!(keys(toml::toml! { ingress.listen = "[::]:1" }, "mysql://db"), [""; 0]);
         let tree = toml::toml! { store.url = "sqlite:a" ingress.allow_plaintext = false };
         assert_eq!(keys(tree, "postgres://db"), ["ingress.listen"]);

@@ -95,7 +95,10 @@ mod tests {
 
     #[test]
     fn invalid_element_is_not_mistaken_for_a_missing_list() {
-        let errors = errors(&ConfigSources::default().set("cluster.seeds", "[1]"));
-        assert!(errors[0].contains("`cluster.seeds = [1]`") && errors[0].contains("expected a string"), "{errors:?}");
+        let errors = errors(&ConfigSources::default().set("ingress.allowed_origins", "[1]"));
+        assert!(
+            errors[0].contains("`ingress.allowed_origins = [1]`") && errors[0].contains("expected a string"),
+            "{errors:?}"
+        );
     }
 }

@@ -1,6 +1,6 @@
 //! Moves an open connection, including its task and socket, from the control threads to the worker threads.
 //!
-//! Consensus traffic and calls share a port, so the purpose of a connection is unknown until its first request arrives.
+//! Control traffic and calls share a port, so the purpose of a connection is unknown until its first request arrives.
 //! Every connection starts on the control threads, which modules cannot block, and is moved to the workers if it turns
 //! out to carry calls.
 

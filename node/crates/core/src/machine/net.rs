@@ -67,15 +67,6 @@ pub(crate) fn adopt(stream: TcpStream) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Waits until the peer sends data or closes the connection, and returns `true` in the first case. Consumes nothing.
-pub async fn has_data(stream: &TcpStream) -> bool {
-    #[cfg(not(outpost_simulation))]
-    return matches!(stream.peek(&mut [0]).await, Ok(1));
-    // Simulated clients never connect without sending a request.
-    #[cfg(outpost_simulation)]
-    futures_util::FutureExt::map(std::future::ready(stream), |_| true).await
-}
-
 /// Drains a listener's accept queue and then closes the listener.
 ///
 /// Closing the listener directly would reset any connections that are still queued.

@@ -68,8 +68,8 @@ pub enum SafetyRule {
     CallEndsInReply,
     /// The store skips the change of an attempt whose call has already ended with a reply.
     FailureRemovesCall,
-    /// A diskless node only serves durable entities while the store accepts its heartbeats.
-    EntitiesNeedStoreLease,
+    /// A module without a single owner serves whether or not its node has a lease.
+    ReplicasNeedNoLease,
     /// A call only responds once the changes that it has made or seen are committed, even if another call commits them.
     ResponseWaitsForCommit,
 }

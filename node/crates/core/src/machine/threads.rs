@@ -47,7 +47,7 @@ impl Threads {
         Self(Opaque::new(Inner { handle, owned: None }))
     }
 
-    /// Starts the runtime for consensus, leases, gossip, health probes and the admin API. Module code never runs on it.
+    /// Starts the runtime for the placement log, leases, gossip, probes and the admin API. Module code never runs on it.
     ///
     /// # Errors
     /// Returns an error if the runtime cannot be created.

@@ -5,7 +5,7 @@ use std::{borrow::Borrow, fmt, ops::Deref, sync::Arc};
 /// A type-erased `Arc<T>` that the compiler knows is `Send` and `Sync` without inspecting `T`.
 ///
 /// For each kind of `async_trait` method, the compiler checks `Send` by walking every type reachable from the service.
-/// The types in tokio's runtime, hyper, rustls and Raft are large and mutually recursive, so exposing them through a
+/// The types in tokio's runtime, hyper and rustls are large and mutually recursive, so exposing them through a
 /// handle adds about half a second to the application's build for each check.
 ///
 /// The trade-off is a virtual call on every access.

@@ -225,7 +225,7 @@ impl PrefixDeleter {
             let store = self.store()?;
             // This waits until the node has verified the store.
             store.refresh_tombstones().await.map_err(unavailable)?;
-            let cluster = cluster.borrow().lineage().to_owned();
+            let cluster = cluster.borrow().cluster.clone();
             modules.extend(store.database.stored_modules(&cluster).await.map_err(unavailable)?);
             modules.insert(store.future_modules().to_owned());
         }

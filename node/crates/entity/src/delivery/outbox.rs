@@ -303,7 +303,6 @@ impl<M: Name> Topic<M> {
             ));
         };
         let store = inner.context.recorded_store();
-        let store = store.ok_or_else(|| Status::unavailable("no node has connected to the store yet"))?;
         let lanes = self.subscribers.iter().map(|method| inner.routes.lane(&call.to_subscriber(method))).collect();
         let written = CommitNotification { hash: key.key_hash().into(), lanes, methods: self.subscribers.to_vec() };
         let sql = qualify(&insert(inner, &store, &key, &call, &self.subscribers), schema);

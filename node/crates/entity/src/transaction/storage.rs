@@ -21,10 +21,7 @@ use outpost_call::{
 };
 use outpost_core::{
     BoxError,
-    machine::{
-        StoreLease,
-        probes::{self, SafetyRule},
-    },
+    machine::probes::{self, SafetyRule},
 };
 use outpost_module::{Context, state::format::StateFormat};
 use outpost_proto::shard::Key;
@@ -89,8 +86,6 @@ pub(crate) struct EntityStorage {
     pub(crate) dispatcher: Option<Arc<Dispatcher>>,
     timeout: Duration,
     loads: Arc<LoadLimiter>,
-    /// The node's store lease, or `None` if the cluster is not diskless.
-    store_lease: Option<Arc<StoreLease>>,
 }
 
 impl EntityStorage {
@@ -116,22 +111,13 @@ impl EntityStorage {
             dispatcher,
             timeout,
             loads,
-            store_lease: context.ownership.proposer().and_then(|proposer| proposer.store_lease),
         }
     }
 
     /// Fences off the shard's previous owners. `has_unsaved` is set if it has entities that are not in the store yet.
     pub(crate) async fn activate(&self, has_unsaved: bool) -> Result<(), BoxError> {
-        if let Some(store_lease) = &self.store_lease {
-            // A successor that doesn't know about this shard would only raise the fence of its parent.
-            let last_split = self.context.ownership.states().borrow().last_split;
-            let copied = timeout(self.timeout, store_lease.copy(last_split)).await;
-            copied.map_err(|_| "timed out saving the list of shards to the store; check that it is reachable")?;
-        }
         let claim = self.context.fence().to_claim();
-        let recorded = self.context.recorded_store();
-        let raised =
-            self.rows.raise(recorded.as_deref(), claim, self.context.range(), &self.model.declared, has_unsaved).await;
+        let raised = self.rows.raise(claim, self.context.range(), &self.model.declared, has_unsaved).await;
         let activation = self.resolve_fence_error(raised).await?;
         self.stamps.send_replace(activation.stamps);
         if let Some(dispatcher) = &self.dispatcher {
@@ -237,23 +223,6 @@ impl EntityStorage {
     pub(crate) async fn recall(&self, key: &Key, call: CallDigest) -> Result<Option<StoredResponse>, CallError> {
         let response = self.request(|| info_span!("store.recall"), self.rows.recall(key, call)).await;
         response.map_err(|error| self.load_error(key, StoreOperation::Load, &error))
-    }
-
-    /// Returns `false` if a successor cluster may have changed the entities that are in memory (INV-28).
-    #[inline]
-    pub(crate) fn is_cache_valid(&self) -> bool {
-        self.store_lease.as_ref().is_none_or(|lease| lease.is_valid())
-    }
-
-    /// Waits until [`EntityStorage::is_cache_valid`] returns `true`, for up to the store timeout.
-    ///
-    /// This method is cancel safe.
-    pub(crate) async fn wait_for_store_lease(&self) -> Result<(), CallError> {
-        let Some(lease) = &self.store_lease else { return Ok(()) };
-        if !self.rows.node.should_fail_fast() && timeout(self.timeout, lease.wait_until_valid()).await.is_ok() {
-            return Ok(());
-        }
-        Err(CallError::StoreUnreachable { module: self.context.module().clone() })
     }
 
     /// Returns an error if the store is unreachable, which is then the real reason why a call had to wait.

@@ -219,7 +219,7 @@ impl EntityCall<'_> {
     /// Returns `true` if the locked entity is loaded and durable.
     #[inline]
     fn can_read(&self, entity: &Option<BoxedEntity>) -> bool {
-        self.entities.is_loaded(entity) && self.entities.is_committed(&self.cell)
+        entity.is_some() && self.entities.is_committed(&self.cell)
     }
 
     fn wait_to_read(&self) -> BoxFuture<'_, Result<RwLockReadGuard<'_, Option<BoxedEntity>>, CallError>> {

@@ -1,12 +1,9 @@
 //! Cluster-wide cron jobs.
 //!
-//! Job state is kept in the placement log, so jobs don't require a database.
+//! Job state is kept in the placement log.
 //!
 //! **Invariant:** runs of the same job never overlap. A run is only polled while its node still holds the lease under
 //! which it started, and another host only takes over once that lease is guaranteed to have expired.
-//!
-//! **Invariant (INV-28):** in a diskless cluster, a run only starts once the store has a copy of its record, and it is
-//! only polled while the node has a store lease. A successor therefore neither repeats it unknowingly nor overlaps it.
 
 use std::{
     error::Error as _,
@@ -52,10 +49,8 @@ use super::{
 };
 use crate::{Context, Proposer, callable};
 
-/// Delay before retrying a failed Raft proposal or a postponed run.
+/// Delay before retrying a failed proposal or a postponed run.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Timeout for copying the start of a run to the store in a diskless cluster.
-const COPY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often an idle run is woken up to check that the node still holds its lease.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -234,13 +229,6 @@ impl CronJob {
             context.tasks.supervisor().set_task_times(self.name, times);
 
             let mut wait = due.map_or(Duration::MAX, |due| due.saturating_duration_since(now));
-            if let Some(store_lease) = &self.proposer.store_lease
-                && wait.is_zero()
-                && !store_lease.is_valid()
-            {
-                store_lease.wait_until_valid().await;
-                continue;
-            }
             if state.runs_elsewhere(&record, context.module(), &self.proposer.me) {
                 wait = Duration::MAX;
             } else if record.runner.as_ref().is_some_and(|runner| *runner != self.proposer.me) {
@@ -462,7 +450,7 @@ impl Deliverable for JobRun<'_> {
     }
 
     async fn start(&mut self, running: &Attempts) -> Result<(), DeliveryError> {
-        let CronJob { engine, proposer: Proposer { me, store_lease, .. }, name, .. } = self.job;
+        let CronJob { engine, proposer: Proposer { me, .. }, name, .. } = self.job;
         let term = engine.context.tasks.gate().lease().valid_term();
         self.term = term.ok_or_else(|| DeliveryError::Postponed("the node does not hold a lease".to_owned()))?;
         let now = engine.now();
@@ -476,11 +464,6 @@ impl Deliverable for JobRun<'_> {
         if !self.job.set(record, JobStep::Started, format!("started on {}", me.node)).await {
             return Err(DeliveryError::Postponed("failed to record the job start in the placement log".to_owned()));
         }
-        if let Some(store_lease) = store_lease
-            && timeout(COPY_TIMEOUT, store_lease.copy(self.job.state().index)).await.is_err()
-        {
-            return Err(DeliveryError::Postponed("failed to record the job start in the store".to_owned()));
-        }
         engine
             .context
             .tasks
@@ -490,17 +473,13 @@ impl Deliverable for JobRun<'_> {
     }
 
     async fn run(&mut self, _: &str, _: Duration) -> Result<(), DeliveryError> {
-        let CronJob { engine, name, work, proposer: Proposer { store_lease, .. }, .. } = self.job;
+        let CronJob { engine, name, work, .. } = self.job;
         let lease = engine.context.tasks.gate().lease();
         let mut run = AssertUnwindSafe(engine.context.trace(name, async { work().await }).boxed()).catch_unwind();
         // Check the lease before every poll, so that the run makes no progress once another host may have taken over.
         let mut leased = poll_fn(|cx| {
             if !lease.holds(self.term) {
                 return Poll::Ready(None);
-            }
-            // Pause rather than cancel. The next successful heartbeat proves that the cluster has not been replaced.
-            if store_lease.as_ref().is_some_and(|store_lease| !store_lease.is_valid()) {
-                return Poll::Pending;
             }
             run.poll_unpin(cx).map(Some)
         });

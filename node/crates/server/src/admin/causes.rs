@@ -1,7 +1,7 @@
 //! Groups the problems reported for all nodes, modules and shards into one status line per root cause (INV-17).
 //!
-//! A single cause can have many symptoms. For example, a misconfigured store prevents every shard of every durable
-//! module from being placed on any node. The most fundamental causes are therefore listed first, and a symptom is
+//! A single cause can have many symptoms. For example, an unreachable store stops every shard of every durable module on every
+//! node. The most fundamental causes are therefore listed first, and a symptom is
 //! omitted if an earlier line already explains it. This module performs no I/O.
 //!
 //! The node does this rather than the CLI, so that the dashboard, `outpost status --check` and scripts see the same
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use indexmap::IndexMap;
 use outpost_call::supervision::Problem;
-use outpost_cluster::{Member, Members, NotReadyReason};
+use outpost_cluster::{LeaderContact, Leadership, Member, Members, NotReadyReason};
 use outpost_core::health::{LeaseHealth, Symptom};
 use outpost_placement::{Hosting, Node, State};
 use outpost_proto::{
@@ -26,6 +26,9 @@ const MAX_NAMES: usize = 12;
 /// Maximum number of scheduler reasons to include in one line. `outpost module describe` shows the full list.
 const MAX_REASONS: usize = 4;
 
+const ISOLATED: &str = "the node has no lease because it cannot reach the leader; allow TCP and UDP between the nodes on \
+                        their `cluster.listen` ports, and check that their clocks and `cluster.secret` agree";
+
 #[derive(Debug)]
 pub(super) struct StatusLines {
     pub(super) all: Vec<String>,
@@ -33,42 +36,43 @@ pub(super) struct StatusLines {
     pub(super) data: Vec<String>,
 }
 
-/// Returns one status line per cause, with root causes first.
-///
-/// Loss of quorum (`lacks_majority`) is not included because the caller reports it.
-pub(super) fn lines(state: &State, members: &Members, modules: &[ClusterModule], lacks_majority: bool) -> StatusLines {
+/// Returns one status line per cause, with root causes first. `me` is the node that reports them.
+pub(super) fn lines(
+    state: &State,
+    members: &Members,
+    modules: &[ClusterModule],
+    me: &NodeId,
+    leadership: &Leadership,
+) -> StatusLines {
     let mut causes = RootCauses::default();
-    let mut store_problems = Vec::new();
+    causes.add_store(state, me, leadership);
     for (node, member) in members.iter().filter(|(_, member)| member.alive) {
-        let Some(record) = record(state, node, member) else { continue };
-        // No lease can be renewed without a quorum, so lease problems would only be noise.
-        if !lacks_majority {
-            causes.add_lease(state, node, member.lease);
+        if member.store.instance != state.store.lineage.instance && member.lease.is_held() {
+            let text = format!(
+                "the node uses another copy of the store (instance {}, but this node uses {}); make `store.url` lead to \
+                 the same database on all nodes",
+                member.store.instance, state.store.lineage.instance
+            );
+            causes.add(None, Some(node), CauseKey::text(&text), &text);
         }
-        if let Some(problem) = state.store_problem(record) {
-            let is_outage = matches!(record.store, Some(Err(_)));
-            let text = match separate_files(state, record) {
-                Some(text) => text,
-                None if is_outage => problem.clone(),
-                None => format!("durable modules cannot run: {problem}"),
-            };
-            let key = if is_outage { CauseKey::StoreOutage } else { CauseKey::text(&text) };
-            for (module, _) in record.modules.iter().filter(|(_, declared)| declared.uses_store) {
-                causes.add(Some(module.as_str()), Some(node), key.clone(), &text);
-            }
-            store_problems.push(problem);
-        } else if let Some(unready) = &member.unready {
+        // A node that has lost the store cannot register again.
+        let is_expected = record(state, node, member).is_some() || member.lease == LeaseHealth::NoStore;
+        if !is_expected || !state.store.is_settled() {
+            continue;
+        }
+        causes.add_lease(state, node, member.lease);
+        if let Some(unready) = &member.unready {
             causes.add_unready(node, unready);
         }
     }
     for (node, member) in members.iter().filter(|(_, member)| member.alive) {
-        causes.add_symptoms(state, node, member);
+        causes.add_symptoms(node, member);
     }
     for module in modules {
         if module.kind == TARGET && module.moving_to.is_empty() {
             causes.add_external(module, members);
         }
-        causes.add_placement(module, &store_problems);
+        causes.add_placement(module);
     }
     causes.add_ejections(members, modules);
     causes.add_unreachable(members, modules);
@@ -81,22 +85,6 @@ pub(super) fn lines(state: &State, members: &Members, modules: &[ClusterModule],
 /// incarnation.
 fn record<'a>(state: &'a State, node: &NodeId, member: &Member) -> Option<&'a Node> {
     state.nodes.get(node).filter(|record| !record.left && record.generation == member.generation)
-}
-
-/// Returns a problem description if this node is using its own SQLite database but the cluster's data is stored in
-/// another node's.
-fn separate_files(state: &State, record: &Node) -> Option<String> {
-    let own = record.store.as_ref()?.as_ref().ok()?;
-    let recorded = state.store.as_ref()?;
-    let mut present = state.nodes.values().filter(|other| !other.left);
-    let is_in_use = present.any(|other| matches!(&other.store, Some(Ok(store)) if store.id == recorded.id));
-    (own.id != recorded.id && own.is_sqlite() && recorded.is_sqlite() && is_in_use).then(|| {
-        format!(
-            "durable modules cannot run because each node has a separate SQLite file and the data is in {}; to enable \
-             failover, set `store.url` to a PostgreSQL database that all nodes can reach",
-            recorded.place
-        )
-    })
 }
 
 /// Key used to group problem reports. Reports with equal keys are merged into one line.
@@ -200,26 +188,49 @@ impl<'a> RootCauses<'a> {
         nodes.extend(node.map(NodeId::as_str));
     }
 
-    fn add_lease(&mut self, state: &'a State, node: &'a NodeId, lease: LeaseHealth) {
-        let what = match lease {
-            LeaseHealth::Held => return,
-            LeaseHealth::NoHeartbeat => {
-                let text = "durable modules and cron jobs are paused because heartbeats to the store are failing; check \
-                            the database and the node's log";
-                return self.add(None, Some(node), CauseKey::text(text), text);
+    /// Adds the problems with the store that this node knows about first hand.
+    fn add_store(&mut self, state: &State, me: &'a NodeId, leadership: &Leadership) {
+        if let Some(outage) = &leadership.outage {
+            return self.add(None, Some(me), CauseKey::StoreOutage, outage);
+        }
+        let text = match (&state.store.abandoned, leadership.contact) {
+            (Some(reason), _) => format!(
+                "exclusive modules are stopped because the cluster has abandoned this database: {reason}; point \
+                 `store.url` at the other database and restart the node, or run `outpost cluster adopt-store` to use \
+                 this one and lose the changes that it lacks"
+            ),
+            (None, _) if state.store.recovery.is_some() => {
+                "the database has restarted, failed over or been restored; exclusive modules may be paused for up to one \
+                 `cluster.lease_duration`"
+                    .to_owned()
             }
+            (None, LeaderContact::CutOff | LeaderContact::CutOffFromMajority) => {
+                return self.add(None, Some(me), CauseKey::text(ISOLATED), ISOLATED);
+            }
+            (None, _) => return,
+        };
+        self.add(None, None, CauseKey::text(&text), &text);
+    }
+
+    fn add_lease(&mut self, state: &'a State, node: &'a NodeId, lease: LeaseHealth) {
+        let text = match lease {
+            LeaseHealth::Held => return,
+            LeaseHealth::NoStore => "exclusive modules and cron jobs are paused because the store is unreachable",
+            LeaseHealth::Isolated => ISOLATED,
             LeaseHealth::Missing => {
-                "exclusive modules and shards are unavailable because the node cannot renew its lease"
+                "exclusive modules and shards are unavailable because the node cannot renew its lease; check the node for \
+                 CPU starvation, and the database for overload"
             }
             LeaseHealth::Unstable => {
-                "exclusive modules and shards are intermittently unavailable because the node's lease keeps expiring"
+                "exclusive modules and shards are intermittently unavailable because the node's lease keeps expiring; \
+                 check the node for CPU starvation, and the database for overload"
             }
         };
-        let text = format!("{what}; check the node for CPU starvation, and the voters for network or disk problems");
-        self.add(None, Some(node), CauseKey::text(&text), &text);
+        let key = if lease == LeaseHealth::NoStore { CauseKey::StoreOutage } else { CauseKey::text(text) };
+        self.add(None, Some(node), key.clone(), text);
         for (module, assignment) in &state.assignments {
             if matches!(assignment.hosting, Hosting::Exclusive { .. }) && assignment.hosts().contains(&node) {
-                self.add(Some(module.module()), Some(node), CauseKey::text(&text), &text);
+                self.add(Some(module.module()), Some(node), key.clone(), text);
             }
         }
     }
@@ -235,8 +246,7 @@ impl<'a> RootCauses<'a> {
                 self.add(Some(module.as_str()), Some(node), CauseKey::kind(module.as_str(), Symptom::FAILED), &text);
             }
             None => {
-                let text =
-                    format!("the node is not ready because it cannot write to the store: {error}; check `store.url`");
+                let text = format!("the node is not ready: {error}");
                 self.add(None, Some(node), CauseKey::text(&text), &text);
             }
         }
@@ -267,14 +277,8 @@ impl<'a> RootCauses<'a> {
     }
 
     /// Adds the problems that a node reports for its modules.
-    fn add_symptoms(&mut self, state: &State, node: &'a NodeId, member: &'a Member) {
-        // If the node cannot use the store, that was reported already and explains any failure of its durable modules.
-        let storeless = record(state, node, member).filter(|record| state.store_problem(record).is_some());
+    fn add_symptoms(&mut self, node: &'a NodeId, member: &'a Member) {
         for (module, health) in &member.module_health {
-            let declared = storeless.and_then(|record| record.modules.get(module.module()));
-            if declared.is_some_and(|declared| declared.uses_store) {
-                continue;
-            }
             // A store outage also makes loads, saves and starts fail, so report only the outage.
             let outage = health.symptoms.iter().find(|symptom| symptom.kind == Problem::StoreUnreachable.kind());
             for symptom in outage.map_or(health.symptoms.as_slice(), std::slice::from_ref) {
@@ -322,17 +326,16 @@ impl<'a> RootCauses<'a> {
     }
 
     /// Adds the scheduler's reasons why a module or its shards are unplaced or misplaced.
-    fn add_placement(&mut self, module: &'a ClusterModule, store_problems: &[String]) {
+    fn add_placement(&mut self, module: &'a ClusterModule) {
         let has_failed = self.positions.contains_key(&CauseKey::kind(&module.name, Symptom::FAILED));
         let outage = self.positions.get(&CauseKey::StoreOutage).map(|position| &self.found[*position]);
         let is_in_outage = outage.is_some_and(|outage| outage.modules.contains(module.name.as_str()));
         let parts = if module.shards.is_empty() { std::slice::from_ref(module) } else { &module.shards };
         for part in parts.iter().filter(|part| !part.problems.is_empty()) {
-            let lacks_store = part.problems.iter().any(|it| store_problems.iter().any(|store| it.ends_with(store)));
             let is_failing = has_failed && part.hosts.iter().any(|host| host.state != "serving");
             let waits_for_store =
                 is_in_outage && part.hosts.iter().any(|host| host.state == "starting" || host.state == "failed");
-            if lacks_store || is_failing || waits_for_store {
+            if is_failing || waits_for_store {
                 continue;
             }
             let reasons = &part.problems[..part.problems.len().min(MAX_REASONS)];
@@ -359,7 +362,11 @@ mod tests {
             let health: &mut ModuleHealth = member.module_health.entry(ModuleName::parse(module).unwrap()).or_default();
             health.symptoms.push(Symptom::new(kind, (*text).to_owned()));
         }
-        lines(&State::default(), &members, &[], false)
+        lines_of(&members, &[])
+    }
+
+    fn lines_of(members: &Members, modules: &[ClusterModule]) -> StatusLines {
+        lines(&State::default(), members, modules, &NodeId::parse("a").unwrap(), &Leadership::default())
     }
 
     #[test]
@@ -403,7 +410,7 @@ mod tests {
         };
         let cart = ClusterModule { shards: ["cart/0", "cart/1", "cart/2"].map(unplaced).into(), ..unplaced("cart") };
         assert_eq!(
-            lines(&State::default(), &Members::new(), &[cart, unplaced("orders")], false).all,
+            lines_of(&Members::new(), &[cart, unplaced("orders")]).all,
             ["cart/0-2, orders: a: it is cordoned; b: it is draining; run `outpost module describe MODULE` for \
                  details"]
         );

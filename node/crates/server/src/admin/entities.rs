@@ -53,10 +53,6 @@ pub(super) async fn with_store_timeout<T>(request: impl Future<Output = Result<T
     timeout(STORE_TIMEOUT, request).await.map_err(|_| AdminError::StoreTimeout(STORE_TIMEOUT))?
 }
 
-pub(super) fn recorded(state: &State) -> Option<&str> {
-    state.store.as_ref().map(|store| &*store.id)
-}
-
 impl AdminService {
     /// Looks up a durable module and checks that the operator is allowed to change it.
     pub(super) fn stored_module(
@@ -78,7 +74,7 @@ impl AdminService {
     pub(super) fn browser(&self, operator: &Operator, name: &str) -> Result<&dyn DataBrowser, AdminError> {
         let state = self.state();
         let module = self.stored_module(operator, &state, name)?;
-        let browser = self.catalog(name)?.browser(recorded(&state));
+        let browser = self.catalog(name)?.browser();
         browser.map_err(|error| AdminError::Store(error.to_string()))?.ok_or(AdminError::NotDurable(module))
     }
 
@@ -89,7 +85,7 @@ impl AdminService {
     ) -> Result<EntitiesResponse, AdminError> {
         let state = self.state();
         self.stored_module(operator, &state, &request.module)?;
-        let listed = self.catalog(&request.module)?.entities(recorded(&state), request).await;
+        let listed = self.catalog(&request.module)?.entities(request).await;
         listed.map_err(|error| AdminError::Store(format!("failed to read from the store: {error}")))
     }
 
@@ -109,7 +105,7 @@ impl AdminService {
         }
         let selection = DeliverySelector::new(request.filter.as_ref(), request.only_dead_letters);
         let limit = reports::MAX_LISTED.min(request.limit as usize);
-        let stored = self.catalog(module.as_str())?.deliveries(recorded(&state), &selection, limit).await;
+        let stored = self.catalog(module.as_str())?.deliveries(&selection, limit).await;
         let mut stored =
             stored.map_err(|error| AdminError::Store(format!("failed to read from the store: {error}")))?;
         let shards = state.shards.of(module.as_str());

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use outpost_cluster::ProposeError;
 use outpost_core::BoxError;
 use outpost_placement::{DocumentError, Rejection};
 use outpost_proto::{
@@ -9,7 +10,6 @@ use outpost_proto::{
     shard::Key,
     text::lines,
 };
-use outpost_raft::ProposeError;
 use outpost_security::OperatorDenial;
 use tonic::{Code, Status};
 
@@ -38,8 +38,6 @@ pub(crate) enum AdminError {
     InvalidClusterId(String),
     #[error("a reason is required to pin a module; specify one with --reason")]
     MissingReason,
-    #[error("invalid voter count {0}: expected 1, 3, 5 or `auto`")]
-    InvalidVoterCount(u32),
     #[error("{}", lines(.0))]
     Faults(Vec<DocumentError>),
     #[error(
@@ -200,7 +198,6 @@ impl From<AdminError> for Status {
             | AdminError::InvalidKeyLength(_)
             | AdminError::InvalidImportId { .. }
             | AdminError::InvalidEntity(_)
-            | AdminError::InvalidVoterCount(_)
             | AdminError::Faults(_) => Code::InvalidArgument,
             AdminError::PlacementChanged { .. } | AdminError::ModuleChanged { .. } => Code::Aborted,
             AdminError::CannotMove { .. }
@@ -215,16 +212,15 @@ impl From<AdminError> for Status {
             AdminError::CommandRejected(refused) => match refused {
                 Rejection::SpecChanged { .. }
                 | Rejection::AssignmentChanged { .. }
+                | Rejection::StoreChanged
                 | Rejection::StaleCompatCheck { .. } => Code::Aborted,
-                Rejection::UnknownNode(_) | Rejection::UnknownStore(_) => Code::NotFound,
+                Rejection::UnknownNode(_) => Code::NotFound,
+                Rejection::StoreRecovering => Code::Unavailable,
                 Rejection::AlreadyCreated
-                | Rejection::Closed
                 | Rejection::Superseded { .. }
-                | Rejection::Retired(_)
-                | Rejection::DataDirCopied { .. }
                 | Rejection::NotDurable { .. }
                 | Rejection::NodeInUse(_)
-                | Rejection::InvalidVoterCount(_)
+                | Rejection::StoreAbandoned(_)
                 | Rejection::Protocol { .. }
                 | Rejection::ShardKeyMismatch { .. }
                 | Rejection::InvalidChange { .. } => Code::FailedPrecondition,

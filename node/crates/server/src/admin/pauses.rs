@@ -27,7 +27,7 @@ impl AdminService {
         request: PauseMethodRequest,
     ) -> Result<Response<PauseMethodResponse>, AdminError> {
         let PauseMethodRequest { method: name, paused, author, reason } = request;
-        let state = self.state();
+        let state = self.latest_state().await?;
         // A paused method can be resumed even if a later release has removed it, so paused methods are searched first.
         let mut methods = Methods::new();
         for (method, pause) in &*state.paused_methods {
@@ -50,8 +50,8 @@ impl AdminService {
         } else {
             Command::ResumeMethod { module, method, reason }
         };
-        let index = self.propose(operator, author, command).await?;
-        Ok(self.respond_to_change(index, response))
+        self.propose(operator, author, command).await?;
+        Ok(Response::new(response))
     }
 }
 

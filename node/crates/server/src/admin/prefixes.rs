@@ -15,7 +15,7 @@ use outpost_proto::{
 use outpost_security::Operator;
 use tonic::Status;
 
-use super::{AdminError, AdminService, entities::recorded, with_reason};
+use super::{AdminError, AdminService, with_reason};
 
 const DEFAULT_LIMIT: usize = 100;
 const MAX_LIMIT: usize = 1000;
@@ -64,7 +64,7 @@ impl AdminService {
             scope.add(module, self.node_info.catalog(module).is_some_and(|catalog| catalog.has_delete_hook()));
         }
         let clock = self.view.log.clock().clone();
-        let prefixes = catalog.ok_or(AdminError::NoStore)?.prefixes(recorded(&self.state()), scope, clock);
+        let prefixes = catalog.ok_or(AdminError::NoStore)?.prefixes(scope, clock);
         prefixes.map_err(|error| AdminError::Store(error.to_string()))
     }
 

@@ -3,20 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use indexmap::{IndexMap, IndexSet};
-use outpost_cluster::{InFlightCalls, InstanceStage, Lifecycle, Member, Members, is_failing, protocol_problems};
-use outpost_core::{
-    health::LeaseHealth,
-    machine::probes::{self, SafetyRule},
+use outpost_cluster::{
+    Forecast, InFlightCalls, InstanceStage, Leadership, Lifecycle, Member, Members, is_failing, protocol_problems, view,
 };
+use outpost_core::machine::probes::{self, SafetyRule};
 use outpost_placement::{
     Assignment, Event, Explanation, Hosting, HostingKind, ModuleDeclaration, Node, PlacementProblem, Plan,
     ReplicaCount, SpecVersion, State, document, scheduler,
 };
 use outpost_proto::{
     admin::v1::{self as proto, ExplainResponse},
-    id::{ModuleName, NodeId, RaftId, Timestamp},
+    id::{ModuleName, NodeId, Timestamp},
 };
-use outpost_raft::{Forecast, Leadership, view};
 
 use super::{causes, external, pauses, summary};
 use crate::view::ClusterHandle;
@@ -34,14 +32,10 @@ pub(crate) fn cluster(
 ) -> proto::Cluster {
     let (placement, spec) = state.spec();
     let now = view.log.clock().now();
-    let lease_view = view.lease_view(state).for_operators(state, members, &view.me);
+    let lease_view = view.log.lease_view(state).for_operators(state, members, &view.me);
     let info = view::scheduling_info(state, spec, members, &lease_view, &view.versions, now, view.limits);
     let plan = scheduler::plan(&info);
     let modules = ModuleRenderer::new(state, members, leadership, plan, now).describe_all();
-    let voters = leadership.voters.iter().map(|(id, node)| voter(*id, node, leadership, members)).collect();
-    let voter_nodes: IndexSet<&NodeId> = leadership.voters.values().collect();
-    // Raft keeps reporting a dead leader until the other voters time out, so cross-check with gossip.
-    let leader = leadership.leader.as_ref().map(|(_, node)| node.clone()).filter(|node| is_alive(members, node));
     // Gossip can still list departed nodes after they were removed from the log, so only take live members from it.
     let live = members.iter().filter(|(_, member)| member.alive && member.lifecycle != Lifecycle::Leaving);
     let names: BTreeSet<&NodeId> = state.nodes.keys().chain(live.map(|(name, _)| name)).collect();
@@ -49,7 +43,6 @@ pub(crate) fn cluster(
     let crashed = names.iter().copied().filter(|&name| {
         !members.contains_key(name)
             && state.nodes.get(name).is_some_and(|record| !record.left)
-            && !voter_nodes.contains(name)
             && !state.assignments.values().any(|assignment| assignment.names(name))
     });
     let crashed = crashed.map(ToString::to_string).collect();
@@ -59,26 +52,16 @@ pub(crate) fn cluster(
             assigned.entry(&host.node).or_default().insert(&module.name);
         }
     }
-    let nodes = names.into_iter().map(|name| {
-        let role = match leader.as_ref() == Some(name) {
-            true => "leader",
-            false if voter_nodes.contains(name) => "voter",
-            false => "watcher",
-        };
-        node(name, state.nodes.get(name), members, role, assigned.remove(name.as_str()).unwrap_or_default())
-    });
+    let nodes = names
+        .into_iter()
+        .map(|name| node(name, state.nodes.get(name), members, assigned.remove(name.as_str()).unwrap_or_default()));
     let mut faults = Vec::new();
-    let lacks_majority = !leadership.is_me && leadership.missing_majority(members, state.is_diskless()).is_some();
-    if leader.is_none() || lacks_majority {
-        faults.push(no_leader(view, members, leadership));
-    }
-    faults.extend(view.log.lost().borrow().as_ref().map(|lost| lost.reason.clone()));
     faults.extend(protocol_problems(members));
     let alive = members.iter().filter(|(_, member)| member.alive);
     let wrong_clocks = alive.clone().filter(|(_, member)| !member.clock_problem.is_empty());
     faults.extend(wrong_clocks.map(|(name, member)| format!("on {name}, {}", member.clock_problem)));
     faults.extend(alive.flat_map(|(name, member)| member.trust.problems(name, now)));
-    let causes = causes::lines(state, members, &modules, lacks_majority);
+    let causes = causes::lines(state, members, &modules, &view.me, leadership);
     if !probes::is_broken(SafetyRule::StatusReportsProblems) {
         faults.extend(causes.all);
     }
@@ -86,12 +69,9 @@ pub(crate) fn cluster(
         id: state.cluster.clone(),
         application: members.get(&view.me).map(|member| member.application.clone()).unwrap_or_default(),
         seen_by: view.me.to_string(),
-        leader: leader.as_ref().map(ToString::to_string).unwrap_or_default(),
-        term: leadership.term,
+        leader: leadership.leader.as_ref().map(ToString::to_string).unwrap_or_default(),
         index: state.index,
         placement,
-        desired_voters: state.desired_voters,
-        voters,
         nodes: nodes.collect(),
         modules,
         problems: faults,
@@ -99,23 +79,11 @@ pub(crate) fn cluster(
         crashed,
         notes: orphans(state, now).collect(),
         paused_methods: pauses::list(state),
-        era: state.era,
-        expected_voters: view.log.expected_voters(state, members) as u32,
-        is_changing_voters: leadership.is_changing_voters,
     }
 }
 
 fn is_alive(members: &Members, node: &NodeId) -> bool {
     members.get(node).is_some_and(|member| member.alive)
-}
-
-/// Returns a status line explaining why this node cannot find a live leader.
-fn no_leader(view: &ClusterHandle, members: &Members, leadership: &Leadership) -> String {
-    if members.get(&view.me).is_none_or(|own| own.is_new) {
-        return format!("{} is starting up and has not found the leader yet; try again in a few seconds", view.me);
-    }
-    let reason = view.log.obstacle().unwrap_or_else(|| leadership.pending_election());
-    format!("the cluster has no leader, so placement changes and failover are blocked: {reason}")
 }
 
 /// Returns a note for each module whose state was recently orphaned.
@@ -266,17 +234,6 @@ fn module_health(members: &Members) -> IndexMap<&ModuleName, Vec<String>> {
     module_health
 }
 
-fn voter(raft_id: RaftId, node: &NodeId, leadership: &Leadership, members: &Members) -> proto::Voter {
-    let is_leader = leadership.leader.as_ref().is_some_and(|(leader, _)| *leader == raft_id);
-    let alive = members.get(node).is_some_and(|member| member.alive && member.raft_id == raft_id);
-    let state = match (is_leader, alive) {
-        (_, false) => "unreachable",
-        (true, true) => "leader",
-        (false, true) => "follower",
-    };
-    proto::Voter { node: node.to_string(), raft_id, state: state.to_owned() }
-}
-
 /// Renders the status of a node.
 ///
 /// `modules` lists the modules that the placement log assigns to the node, because the list in gossip is incomplete.
@@ -284,7 +241,6 @@ fn node<'a>(
     name: &NodeId,
     record: Option<&Node>,
     members: &'a Members,
-    role: &str,
     mut modules: BTreeSet<&'a str>,
 ) -> proto::ClusterNode {
     let member = members.get(name).map(AsRef::as_ref);
@@ -297,7 +253,7 @@ fn node<'a>(
         (_, Some(member)) if !member.alive => "dead",
         (_, Some(member)) => match member.lifecycle {
             Lifecycle::Joining => "joining",
-            Lifecycle::Ready if member.lease == LeaseHealth::Missing => "no-lease",
+            Lifecycle::Ready if !member.lease.is_held() => "no-lease",
             Lifecycle::Ready if member.unready.is_some() || needs_state_check => "unready",
             Lifecycle::Ready if is_failing(name, &member.module_health, members) => "unready",
             Lifecycle::Ready => "ready",
@@ -313,7 +269,6 @@ fn node<'a>(
         state: state.to_owned(),
         cordoned: record.is_some_and(|record| record.cordoned),
         drained: record.is_some_and(|record| record.draining),
-        role: role.to_owned(),
         version: known
             .map(|member| member.version.clone())
             .or(record.map(|record| record.version.clone()))
@@ -324,7 +279,6 @@ fn node<'a>(
         address: known.map(|member| member.address.to_string()).unwrap_or_default(),
         admin: known.map(|member| member.admin.clone()).unwrap_or_default(),
         certificate_expires_ms: known.map_or(0, |member| member.trust.expires.0),
-        persistent: known.map(|member| member.persistent).or(record.map(|record| record.persistent)).unwrap_or(false),
         labels: record.map(|record| record.labels.clone().into_iter().collect()).unwrap_or_default(),
         modules: match state {
             "dead" | "left" => Vec::new(),
@@ -354,7 +308,7 @@ fn hosts(module: &ModuleName, assignment: &Assignment, members: &Members) -> Vec
             let member = members.get(node).filter(|member| !has_replaced_owner(member, node, assignment));
             let hosted = member.filter(|member| member.alive).and_then(|member| member.hosting.get(module));
             let down = member.and_then(|member| member.module_health.get(module)).filter(|health| health.down);
-            let lacks_lease = member.is_some_and(|member| member.alive && member.lease == LeaseHealth::Missing);
+            let lacks_lease = member.is_some_and(|member| member.alive && !member.lease.is_held());
             let state =
                 match hosted.map(|hosted| hosted.state) {
                     _ if is_exclusive && lacks_lease => "no-lease",
@@ -406,7 +360,7 @@ fn movement(
     let error = target.and_then(|hosted| hosted.error.as_ref()).map(|error| format!(" ({error})")).unwrap_or_default();
     // Each of these strings completes the phrase "waiting for ...".
     let waits_for = match phase {
-        _ if leadership.leader.is_none() => "a quorum of voters to elect a leader".to_owned(),
+        _ if leadership.outage.is_some() => "the store, which is unreachable".to_owned(),
         _ if !is_alive(members, to) => format!("{to}, which is not responding"),
         "activating" => format!("{to} to start serving the module{error}"),
         _ if !is_alive(members, from) => format!("{from}, which is not responding"),

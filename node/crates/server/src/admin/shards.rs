@@ -18,7 +18,7 @@ impl AdminService {
         operator: &Operator,
         request: SplitRequest,
     ) -> Result<SplitResponse, AdminError> {
-        let state = self.state();
+        let state = self.latest_state().await?;
         let (module, _) = self.shard(&state, &request.module)?;
         operator.may_change(&module)?;
         let registered = state.agreed_sharding(&module);

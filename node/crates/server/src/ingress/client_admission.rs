@@ -20,13 +20,13 @@ use std::{
 use futures_util::FutureExt as _;
 use outpost_call::call::activity::ConnectionActivity;
 use outpost_core::{
-    machine::{TcpStream, net},
+    machine::{TcpListener, TcpStream, net},
     util::{Backoff, LogThrottle},
 };
 use tokio::{task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use super::{ConnectionContext, Incoming};
+use super::ConnectionContext;
 
 /// How long a connection must go without calls before it can be evicted.
 const IDLE: Duration = Duration::from_secs(1);
@@ -108,17 +108,13 @@ impl<'a> ConnectionLimiter<'a> {
 ///
 /// At most `max_connections` are served at a time, not counting evicted connections, which close within a second.
 pub(super) async fn accept(
-    incoming: Incoming,
+    listener: TcpListener,
     connection: Arc<ConnectionContext>,
     connections: Arc<AtomicUsize>,
     stopping: CancellationToken,
 ) {
     let mut open = JoinSet::new();
     let mut limiter = ConnectionLimiter::new(&connection);
-    let Incoming { listener, accepted } = incoming;
-    for stream in accepted {
-        limiter.admit(&mut open, stream);
-    }
     let mut failures = 0;
     let mut reaping = pin!(connection.frontend.responses.reap());
     loop {

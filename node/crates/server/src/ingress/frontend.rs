@@ -22,7 +22,7 @@ use outpost_core::{
     debug_fields,
     executor::{InlineTracker, Standby, StreamExecutor, StreamPlacement},
 };
-use outpost_proto::cluster::v1::{MuxCall, consensus_server, placement_server, supervision_server};
+use outpost_proto::cluster::v1::{MuxCall, placement_server, supervision_server};
 use outpost_security::{Peer, RemoteEnd};
 use tokio::sync::watch;
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
@@ -45,8 +45,7 @@ use super::{
 use crate::plain_http::PlainResponse;
 
 /// Services that run on the control threads. They use dedicated connections and never execute module code.
-const CONTROL: [&str; 3] =
-    [consensus_server::SERVICE_NAME, placement_server::SERVICE_NAME, supervision_server::SERVICE_NAME];
+const CONTROL: [&str; 2] = [placement_server::SERVICE_NAME, supervision_server::SERVICE_NAME];
 
 /// The services exposed by a listener, along with the rules for calling them.
 ///

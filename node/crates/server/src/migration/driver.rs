@@ -35,7 +35,7 @@ use outpost_call::{
     link::{Links, external::ExternalModules},
     supervision::Supervisor,
 };
-use outpost_cluster::{InFlightCalls, InstanceReport, InstanceStage, Members, Membership};
+use outpost_cluster::{InFlightCalls, InstanceReport, InstanceStage, Log, Members, Membership};
 use outpost_core::{
     debug_fields,
     histogram::LatencyHistogram,
@@ -57,7 +57,6 @@ use outpost_proto::{
     id::{Incarnation, ModuleName, Timestamp},
     shard::HashRange,
 };
-use outpost_raft::Log;
 use outpost_security::NodeTls;
 use outpost_store::{node_store::NodeStore, shard_store::ShardStore};
 use parking_lot::Mutex;
@@ -184,7 +183,7 @@ pub struct ModuleDriver {
     /// The last seen ownership claims from `outpost module adopt`, used to detect new ones.
     adoptions: BTreeMap<ModuleName, OwnershipClaim>,
     /// The store that was last seen in the placement log, used to detect when it changes.
-    store: Option<KnownStore>,
+    store: KnownStore,
     /// Abort handles for each instance's running jobs, such as startup, state transfer, activation, and sealing.
     instance_jobs: HashMap<InstanceId, Vec<AbortHandle>>,
     /// The modules that are being sealed anywhere in the cluster.
@@ -289,7 +288,7 @@ impl ModuleDriver {
             transfers: Arc::new(Semaphore::new(MAX_CONCURRENT_TRANSFERS)),
             budgets: None,
             adoptions: BTreeMap::new(),
-            store: None,
+            store: KnownStore::default(),
             instance_jobs: HashMap::new(),
             sealing: Arc::default(),
             events: mpsc::channel(QUEUE),
@@ -619,7 +618,10 @@ impl ModuleDriver {
                 MoveCommand::Start { module, id } => self.begin(module, id),
                 MoveCommand::Fill { module, id, move_id, from } => self.fill(module, id, move_id, &from),
                 MoveCommand::Activate { module, id, epoch } => self.activate(module, id, epoch),
-                MoveCommand::Open { module, id, epoch, own, term } => {
+                MoveCommand::Open { module, id, epoch, own, mut term } => {
+                    if probes::is_broken(SafetyRule::ReplicasNeedNoLease) {
+                        term = term.or(*self.deps.lease.borrow());
+                    }
                     self.open(&module, id, OpenParams { epoch, own, term })
                 }
                 MoveCommand::Close { module, id } => {
@@ -659,11 +661,7 @@ impl ModuleDriver {
             StartError::FactoryPanicked { module: module.clone(), message }
         })?;
         let gate = Gate::closed(Arc::clone(&self.deps.lease_end), Arc::clone(&self.sealing));
-        let proposer = Proposer {
-            me: self.deps.me.clone(),
-            propose: Arc::downgrade(&self.propose),
-            store_lease: self.deps.log.store_lease(),
-        };
+        let proposer = Proposer { me: self.deps.me.clone(), propose: Arc::downgrade(&self.propose) };
         let ownership = Ownership::new(module, Some(proposer), self.deps.log.state());
         let running = FactoryRun::new(module, &runtime.supervisor, state, gate, ownership);
         let channel = Channel::of_module(Arc::clone(&runtime.declared), Arc::clone(&self.deps.table));

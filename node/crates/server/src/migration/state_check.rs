@@ -20,7 +20,7 @@ use std::{
 use futures_util::FutureExt as _;
 use indexmap::IndexMap;
 use outpost_call::supervision::{Problem, Supervisor};
-use outpost_cluster::Members;
+use outpost_cluster::{LeaderContact, Log, Members};
 use outpost_core::{BoxError, machine::clock, util::Backoff};
 use outpost_module::{StateFactory, state::snapshot::SnapshotReader};
 use outpost_placement::{Command, Hosting, Override, State, scheduler::missing_label};
@@ -30,7 +30,6 @@ use outpost_proto::{
     keys::labels,
     text::with_causes,
 };
-use outpost_raft::Log;
 use outpost_security::NodeTls;
 use tokio::{
     sync::watch,
@@ -180,6 +179,8 @@ impl StateCheck {
                 // Give up eventually, so that a module that cannot start anywhere does not block the rollout of its
                 // fix.
                 CheckOutcome::Undecided if undecided_since.elapsed() >= self.limit => break,
+                // On a platform without a network between containers, there is no state that could be transferred.
+                CheckOutcome::Undecided if self.log.leadership().borrow().contact == LeaderContact::CutOff => break,
                 CheckOutcome::Undecided => sleep(RECHECK_DELAY).await,
                 CheckOutcome::Unreadable => {
                     failures += 1;

@@ -10,23 +10,38 @@ CREATE TABLE outpost_store (
     schema_version bigint NOT NULL
 );
 
--- The cluster record, which lets nodes run without disks. The table has at most one row, and every node updates it about
--- once a second.
+-- The owner of the store, the end of the placement log and its latest snapshot. This table has one row.
 CREATE TABLE outpost_cluster (
-    id bigint PRIMARY KEY,
+    singleton bigint PRIMARY KEY,
     name text NOT NULL,
     secret_id text NOT NULL,
-    lineage text NOT NULL,
-    cluster text NOT NULL,
-    era bigint NOT NULL,
-    is_released bigint NOT NULL,
-    heartbeat bigint NOT NULL,
-    lease_ms bigint NOT NULL,
-    addresses text NOT NULL,
-    takeover_until bigint NOT NULL DEFAULT 0,
-    state_index bigint NOT NULL,
-    state bytea NOT NULL
+    position bigint NOT NULL,
+    entry_id bigint NOT NULL,
+    snapshot_position bigint NOT NULL,
+    snapshot text NOT NULL
 );
+
+-- The recent entries of the placement log, as Base64-encoded JSON.
+CREATE TABLE outpost_log (
+    position bigint PRIMARY KEY,
+    id bigint NOT NULL,
+    entry text NOT NULL
+) WITH (vacuum_truncate = off);
+
+-- One row per process, which updates it about once a second.
+CREATE TABLE outpost_leases (
+    node text COLLATE "C" NOT NULL,
+    generation bigint NOT NULL,
+    sequence bigint NOT NULL,
+    is_leased bigint NOT NULL,
+    lease_ms bigint NOT NULL,
+    applied bigint NOT NULL,
+    is_serving bigint NOT NULL,
+    is_outnumbered bigint NOT NULL,
+    claim bigint NOT NULL,
+    address text NOT NULL,
+    PRIMARY KEY (node, generation)
+) WITH (fillfactor = 50, vacuum_truncate = off);
 
 -- The last batch of each node. The position is part of the key, so that a lookup starts at the last confirmed version of
 -- the row. Otherwise, every commit would step over all earlier versions while an old snapshot prevents vacuuming.
@@ -185,6 +200,22 @@ BEGIN
     RETURN to_hex((extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint)
         || '-' || to_hex(hashtext(current_database()))
         || '-' || to_hex('outpost_store'::regclass::oid::bigint);
+END
+$$;
+
+-- Returns a value that a restart preserves, but a failover or a logical copy doesn't. It is empty if the server doesn't
+-- reveal its timeline, or may forget commits when it crashes.
+CREATE FUNCTION outpost_timeline() RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+    IF current_setting('synchronous_commit') = 'off' THEN
+        RETURN '';
+    END IF;
+    -- The name of a WAL file starts with the timeline.
+    RETURN (pg_control_system()).system_identifier || '-' || left(pg_walfile_name(pg_current_wal_lsn()), 8)
+        || '-' || to_hex(hashtext(current_database()))
+        || '-' || to_hex('outpost_store'::regclass::oid::bigint);
+EXCEPTION WHEN OTHERS THEN
+    RETURN '';
 END
 $$;
 

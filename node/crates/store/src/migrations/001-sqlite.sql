@@ -6,20 +6,34 @@ CREATE TABLE outpost_store (
 ) STRICT;
 
 CREATE TABLE outpost_cluster (
-    id INTEGER PRIMARY KEY,
+    singleton INTEGER PRIMARY KEY,
     name TEXT NOT NULL,
     secret_id TEXT NOT NULL,
-    lineage TEXT NOT NULL,
-    cluster TEXT NOT NULL,
-    era INTEGER NOT NULL,
-    is_released INTEGER NOT NULL,
-    heartbeat INTEGER NOT NULL,
+    position INTEGER NOT NULL,
+    entry_id INTEGER NOT NULL,
+    snapshot_position INTEGER NOT NULL,
+    snapshot TEXT NOT NULL
+) STRICT;
+
+CREATE TABLE outpost_log (
+    position INTEGER PRIMARY KEY,
+    id INTEGER NOT NULL,
+    entry TEXT NOT NULL
+) STRICT;
+
+CREATE TABLE outpost_leases (
+    node TEXT NOT NULL,
+    generation INTEGER NOT NULL,
+    sequence INTEGER NOT NULL,
+    is_leased INTEGER NOT NULL,
     lease_ms INTEGER NOT NULL,
-    addresses TEXT NOT NULL,
-    takeover_until INTEGER NOT NULL DEFAULT 0,
-    state_index INTEGER NOT NULL,
-    state BLOB NOT NULL
-);
+    applied INTEGER NOT NULL,
+    is_serving INTEGER NOT NULL,
+    is_outnumbered INTEGER NOT NULL,
+    claim INTEGER NOT NULL,
+    address TEXT NOT NULL,
+    PRIMARY KEY (node, generation)
+) STRICT, WITHOUT ROWID;
 
 CREATE TABLE outpost_positions (
     writer TEXT PRIMARY KEY,

@@ -37,7 +37,7 @@ impl Post {
 #[tokio::test]
 async fn pause_holds_back_one_method_through_a_move_and_a_restart() {
     let engine = Engine::sqlite();
-    let mut post = Post::start(engine.mortal_nodes(2).voters(1)).await;
+    let mut post = Post::start(engine.mortal_nodes(2)).await;
     post.cluster.move_module("source", "n2").await;
     post.set_paused("Journal/OnNote", true, &["n1", "n2"]).await;
     post.publish_to_sink(1).await;

@@ -12,7 +12,7 @@ async fn hanging_key_does_not_stop_other_keys() {
         });
         it.queue(limited).queue(unlimited)
     });
-    let steps = Steps::start(with_store(1), program).await;
+    let steps = Steps::start(nodes(1), program).await;
     steps
         .send_many(1000, |number| ProviderCall::mail(&hanging(task_in("slow", &number.to_string()))).unordered())
         .await;
@@ -34,7 +34,7 @@ async fn hanging_key_does_not_stop_other_keys() {
 #[ignore = "slow"]
 async fn hanging_entity_does_not_stop_other_entities() {
     const CALLS: usize = 320;
-    let steps = Steps::start(with_store(1), Program::PLAIN).await;
+    let steps = Steps::start(nodes(1), Program::PLAIN).await;
     steps
         .send_many(CALLS, |number| LedgerCall::apply(&hanging(task_in("slow", &format!("slow-{number}")))).unordered())
         .await;
@@ -60,7 +60,7 @@ async fn many_throttled_keys_do_not_stop_other_keys() {
     let program = Program::with_provider(|it| {
         it.queue(Queue::new(ProviderCall::mail).key(|task| task.group.clone()).rate_per_key(Rate::per_hour(1)))
     });
-    let steps = Steps::start(with_store(1), program).await;
+    let steps = Steps::start(nodes(1), program).await;
     steps.send("ada", (0..2 * KEYS).map(|number| ProviderCall::mail(&task(&(number / 2).to_string())))).await;
     steps.cluster.wait_idle().await;
     steps.send("ada", [ProviderCall::mail(&task("new")), ProviderCall::charge(&task("new"))]).await;

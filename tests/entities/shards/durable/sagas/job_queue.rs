@@ -69,7 +69,7 @@ async fn call_is_made_on_behalf_of_the_module_that_enqueued_it() {
     let policy = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&policy, "provider.modules = ['site', 'sender']\nledger.modules = ['api', 'sender', 'numbered']")
         .unwrap();
-    let steps = Steps::start(with_store(2).set("auth.policy", policy.path().to_str().unwrap()), ENQUEUING).await;
+    let steps = Steps::start(nodes(2).set("auth.policy", policy.path().to_str().unwrap()), ENQUEUING).await;
     steps.place(QUEUES, "n2").await;
     steps.place("provider", "n1").await;
     let jobs = steps.rig.job_queue("n1").await;
@@ -88,7 +88,7 @@ async fn call_is_made_on_behalf_of_the_module_that_enqueued_it() {
 
 #[tokio::test]
 async fn deleting_a_prefix_deletes_the_calls_with_matching_ids() {
-    let steps = Steps::start(with_store(1), ENQUEUING).await;
+    let steps = Steps::start(nodes(1), ENQUEUING).await;
     let jobs = steps.rig.job_queue("n1").await;
     for id in ["acme/report", "acme2/report"] {
         assert!(jobs.enqueue_unique(id, ProviderCall::mail(&task(id)).after(HOUR)).await.unwrap());

@@ -41,7 +41,7 @@ async fn concurrency_is_limited_overall_and_per_key() {
         let keyed = Queue::new(ProviderCall::notify).key(|task| task.group.clone());
         it.queue(Queue::new(ProviderCall::mail).concurrency(5)).queue(keyed.concurrency_per_key(2).concurrency(7))
     });
-    let steps = Steps::start(with_store(2), program).await;
+    let steps = Steps::start(nodes(2), program).await;
     steps.spread_senders().await;
     steps
         .send_many(40, |number| ProviderCall::mail(&hanging(Task { work_ms: 5, ..numbered("mail", number, 1) })))
@@ -73,7 +73,7 @@ async fn rate_is_limited_overall_and_per_key() {
         it.queue(Queue::new(ProviderCall::mail).rate(Rate::per_second(40)))
             .queue(keyed.rate_per_key(Rate::per_second(10).burst(2)))
     });
-    let steps = Steps::start(with_store(2), program).await;
+    let steps = Steps::start(nodes(2), program).await;
     steps.spread_senders().await;
     // Retries count toward the rate.
     for number in 0..20 {
@@ -98,7 +98,7 @@ async fn methods_can_share_limits() {
         it.queue(Queue::new(ProviderCall::mail).rate(Rate::per_hour(1)))
             .queue(Queue::new(ProviderCall::notify).share_limits_with(ProviderCall::mail))
     });
-    let steps = Steps::start(with_store(1), program).await;
+    let steps = Steps::start(nodes(1), program).await;
     steps.send_many(2, |number| ProviderCall::mail(&numbered("mail", number, 1))).await;
     steps.send_many(2, |number| ProviderCall::notify(&numbered("notify", number, 1))).await;
     for (time, total) in [(Duration::ZERO, 1), (HOUR, 2), (HOUR, 3), (HOUR, 4)] {
@@ -110,7 +110,7 @@ async fn methods_can_share_limits() {
 #[tokio::test]
 async fn status_blames_a_backlog_on_its_limit_rather_than_on_another_method() {
     let program = Program::with_provider(|it| it.queue(Queue::new(ProviderCall::mail).rate(Rate::per_hour(1))));
-    let steps = Steps::start(with_store(1), program).await;
+    let steps = Steps::start(nodes(1), program).await;
     steps.send("ada", [0, 1, 2].map(|number| ProviderCall::mail(&numbered("mail", number, 1)))).await;
     steps.rig.fail("charge", 1, outage());
     steps.send("ada", [ProviderCall::charge(&task("charge"))]).await;
@@ -126,7 +126,7 @@ async fn advancing_the_clock_releases_a_slow_rate() {
         it.queue(Queue::new(ProviderCall::mail).rate(Rate::per_hour(1).burst(2)))
             .queue(keyed.rate_per_key(Rate::per_hour(1)))
     });
-    let steps = Steps::start(with_store(2), program).await;
+    let steps = Steps::start(nodes(2), program).await;
     steps.spread_senders().await;
     steps.send_many(100, |number| ProviderCall::mail(&numbered("mail", number, 1))).await;
     steps.send_many(100, |number| ProviderCall::notify(&numbered("key", number, 3))).await;
@@ -156,7 +156,7 @@ async fn limits_hold_through_moves_and_a_crash() {
         it.queue(Queue::new(ProviderCall::mail).rate(Rate::per_second(40)).max_attempts(1))
             .queue(Queue::new(ProviderCall::notify).concurrency(4).max_attempts(1))
     });
-    let mut steps = Steps::start(with_store(3).set("cluster.lease_duration", "6s"), program).await;
+    let mut steps = Steps::start(nodes(3).set("cluster.lease_duration", "6s"), program).await;
     steps.spread_senders().await;
     steps.place("provider", "n1").await;
     steps.place(QUEUES, "n2").await;

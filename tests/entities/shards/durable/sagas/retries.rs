@@ -9,7 +9,7 @@ on_both_engines!(operator_can_skip_the_wait_for_a_retry);
 #[tokio::test]
 async fn provider_is_down_for_a_day_then_throttles_then_succeeds() {
     let program = Program::with_provider(|it| it.queue(Queue::new(ProviderCall::charge).backoff(MINUTE, HOUR)));
-    let steps = Steps::start(with_store(1), program).await;
+    let steps = Steps::start(nodes(1), program).await;
     steps.rig.fail("charge", 100, outage());
     steps.send("order", [replied(ProviderCall::charge(&task("charge")))]).await;
     steps.cluster.advance(DAY).await;
@@ -29,7 +29,7 @@ async fn each_method_has_its_own_timeout_and_retry_policy() {
         it.queue(Queue::new(ProviderCall::mail).max_attempts(5).backoff(HOUR, 3 * HOUR))
             .queue(Queue::new(ProviderCall::notify).max_attempts(2).timeout(200 * MILLISECOND))
     });
-    let steps = Steps::start(with_store(1).set("delivery.max_attempts", "3"), program).await;
+    let steps = Steps::start(nodes(1).set("delivery.max_attempts", "3"), program).await;
     steps.rig.fail("charge", 100, outage());
     steps.rig.fail("mail", 100, outage());
     steps.send("ada", [ProviderCall::charge(&task("charge"))]).await;
@@ -56,7 +56,7 @@ async fn each_method_has_its_own_timeout_and_retry_policy() {
 #[tokio::test]
 async fn queue_timeout_can_exceed_the_default() {
     let program = Program::with_provider(|it| it.queue(Queue::new(ProviderCall::mail).timeout(MINUTE)));
-    let steps = Steps::start(with_store(1).set("delivery.timeout", "100ms"), program).await;
+    let steps = Steps::start(nodes(1).set("delivery.timeout", "100ms"), program).await;
     steps.send("ada", [ProviderCall::mail(&Task { work_ms: 400, ..task("slow") })]).await;
     steps.cluster.wait_idle().await;
     assert_eq!([steps.rig.count("slow") as u64, steps.backlog("provider").await.delivered], [1, 1]);
@@ -64,7 +64,7 @@ async fn queue_timeout_can_exceed_the_default() {
 
 #[tokio::test]
 async fn retry_after_costs_no_attempt_for_a_day() {
-    let mut steps = Steps::start(with_store(1).set("delivery.max_attempts", "2"), Program::PLAIN).await;
+    let mut steps = Steps::start(nodes(1).set("delivery.max_attempts", "2"), Program::PLAIN).await;
     steps.rig.fail("brief", 10, too_many_requests(MILLISECOND));
     steps.rig.script("forwarded", vec![Behavior::Forward(task("inner")); 4]);
     steps.rig.fail("inner", 3, retry_after(refusal(), MILLISECOND));

@@ -33,7 +33,7 @@ async fn delay_survives_a_move_and_is_not_lag(engine: Engine) {
 #[tokio::test]
 async fn unordered_call_neither_waits_nor_blocks() {
     let program = Program::with_provider(|it| it.queue(Queue::new(ProviderCall::mail).unordered()));
-    let steps = Steps::start(with_store(1).set("delivery.max_attempts", "1"), program).await;
+    let steps = Steps::start(nodes(1).set("delivery.max_attempts", "1"), program).await;
     steps.rig.fail("dead", 1, outage());
     let mut calls = vec![
         ProviderCall::charge(&task("dead")).unordered(),
@@ -56,7 +56,7 @@ async fn unordered_call_neither_waits_nor_blocks() {
 #[tokio::test]
 async fn paused_calls_and_replies_wait_until_they_are_resumed() {
     let program = Program::with_provider(|it| it.queue(Queue::new(ProviderCall::mail).concurrency(2)));
-    let steps = Steps::start(with_store(2).set("delivery.max_attempts", "1"), program).await;
+    let steps = Steps::start(nodes(2).set("delivery.max_attempts", "1"), program).await;
     steps.spread_senders().await;
     for method in ["Provider/Charge", MAIL, FINISHED] {
         steps.cluster.pause(method).await;

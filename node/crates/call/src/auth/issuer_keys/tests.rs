@@ -119,31 +119,6 @@ async fn keys_outlast_an_outage_and_are_replaced_after_it() {
 }
 
 #[tokio::test]
-async fn restarted_node_uses_its_previous_keys_until_the_issuer_returns() {
-    let [first, second] = ["1", "2"].map(Issuer::new);
-    let mut server = Server::start().await;
-    server.publish(&first);
-    let fallback_keys = server.follow().await.key_set();
-    let settings = JwtSettings { keys: server.url.clone(), fallback_keys, ..settings() };
-
-    server.respond("503 Service Unavailable", "");
-    let keys = Arc::new(IssuerKeys::new(settings.clone()));
-    keys.load().await.unwrap();
-    assert!(keys.fault().unwrap().contains("503") && accepts(&keys, &first).await);
-
-    server.tasks.spawn(Arc::clone(&keys).keep_fresh());
-    tokio::task::yield_now().await;
-    server.publish(&second);
-    skip(RETRY_DELAY).await;
-    until(|| keys.fault().is_none()).await;
-    assert!(!accepts(&keys, &first).await);
-
-    let keys = IssuerKeys::new(settings);
-    keys.load().await.unwrap();
-    assert!(accepts(&keys, &second).await, "the issuer's keys should take precedence");
-}
-
-#[tokio::test]
 async fn errors_say_what_to_change() {
     let server = Server::start().await;
     let metadata = |issuer: &str, url: &str| json!({"issuer": issuer, "jwks_uri": url}).to_string();

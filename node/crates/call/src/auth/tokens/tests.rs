@@ -41,7 +41,6 @@ fn signed<S: AsRef<[u8]>>(header: &Value, claims: &Value, sign: impl FnOnce(&[u8
 
 pub(crate) fn settings() -> JwtSettings {
     JwtSettings {
-        fallback_keys: String::new(),
         keys: String::new(),
         allow_plaintext: false,
         claims: None,

@@ -3,7 +3,7 @@
 //! Shard changes that accumulate while a batch is in flight are combined into the next batch.
 //!
 //! **Invariant:** each node has only a few proposals in flight at a time. The log commits entries sequentially, so with
-//! a long queue, proposals would time out and be resubmitted, and lease renewals would be stuck behind them.
+//! a long queue, proposals would time out and be resubmitted.
 
 use futures_util::FutureExt as _;
 use outpost_placement::{AssignmentChange, AssignmentVersion, Command};
@@ -61,7 +61,7 @@ impl ModuleDriver {
                     wake.notify_one();
                     sleep(POLL_INTERVAL).await;
                 }
-                // This is expected during a leader change. The core will propose the change again if it is still
+                // This is expected while the store is unreachable. The core will propose the change again if it is still
                 // needed.
                 Err(error) => tracing::debug!(%module, %error, "failed to commit placement change; retrying"),
             }

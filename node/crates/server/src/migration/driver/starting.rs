@@ -6,7 +6,7 @@
 use std::{pin::pin, sync::Arc};
 
 use futures_util::FutureExt as _;
-use outpost_cluster::{Member, Members};
+use outpost_cluster::{LeaseView, Member, Members, view};
 use outpost_module::{BuiltService, StartError, start};
 use outpost_placement::{
     CompatChecker, Hosting, MoveLimits, State,
@@ -14,7 +14,6 @@ use outpost_placement::{
     scheduler,
 };
 use outpost_proto::id::{Incarnation, ModuleName, Timestamp};
-use outpost_raft::view::{self, LeaseView};
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout},

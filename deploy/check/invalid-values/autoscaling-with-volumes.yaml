@@ -1,2 +1,0 @@
-# error: autoscaling cannot be combined with persistence
-{autoscaling: {enabled: true}, persistence: {enabled: true}, store: {secretName: "", ca: {secretName: ""}}}

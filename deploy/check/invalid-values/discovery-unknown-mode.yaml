@@ -1,2 +1,0 @@
-# error: /persistence/discovery
-persistence: {discovery: slices}

@@ -1,2 +1,0 @@
-# error: value must be one of 'ReadWriteOnce', 'ReadWriteOncePod'
-persistence: {accessModes: [ReadWriteMany]}

@@ -1,2 +1,0 @@
-# error: persistence.enabled is for clusters without a database
-persistence: {enabled: true}

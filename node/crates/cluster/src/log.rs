@@ -1,0 +1,226 @@
+//! The placement log, a sequence of cluster decisions that is kept in the store and applied by every node.
+//!
+//! ```text
+//!            propose        compare-and-swap                   read, after each lease renewal
+//! any node ─────────▶ queue ────────────────▶ table in the store ────────────────────────────▶ State
+//!                       └────────────── push, once the entry is committed ───────────────────▶ on every node
+//! ```
+//!
+//! **Invariant:** the state that a node publishes never goes back. If the store has lost entries, the node first appends
+//! one that skips past them (`follow`).
+
+mod append;
+mod clocks;
+mod follow;
+mod open;
+mod peers;
+mod push;
+mod replica;
+mod service;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use futures_util::FutureExt as _;
+use outpost_core::{
+    debug_fields,
+    machine::{ClusterClock, LeaseExpiry},
+    util::Opaque,
+};
+use outpost_placement::{AssignmentChange, Command, Proposal, ProposalResult, State};
+use outpost_proto::{
+    cluster::v1::placement_server::PlacementServer,
+    id::{Incarnation, NodeId},
+};
+use outpost_store::placement_log::{LeaseRow, LogHead, LogTables, StoreOwner};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, mpsc, watch},
+    task::JoinSet,
+    time::Instant,
+};
+
+use crate::{
+    LeaseView, Members,
+    lease::table::{Leadership, LeaseTable},
+};
+pub use append::ProposeError;
+use append::QueuedProposal;
+pub use open::{LogOptions, OpenError};
+use peers::PeerConnections;
+use replica::{Entry, Replica};
+
+/// A handle to this node's copy of the placement log. It is cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Log(pub(crate) Opaque<Shared>);
+
+/// State shared between the handles, the background tasks and the gRPC service.
+pub(crate) struct Shared {
+    pub(crate) me: Incarnation,
+    pub(crate) tables: LogTables,
+    pub(crate) owner: StoreOwner,
+    pub(crate) lease_duration: Duration,
+    pub(crate) expiry: Arc<LeaseExpiry>,
+    pub(crate) leases: Mutex<LeaseTable>,
+    pub(crate) leadership: watch::Sender<Leadership>,
+    /// The head that the last renewal returned.
+    pub(crate) head: watch::Sender<Option<LogHead>>,
+    /// Notified when the next renewal should not wait for its turn.
+    pub(crate) renew_now: Notify,
+    pub(crate) peers: PeerConnections,
+    cluster: watch::Sender<String>,
+    local: Mutex<LocalLog>,
+    states: watch::Sender<Arc<State>>,
+    proposals: mpsc::Sender<QueuedProposal>,
+    /// The other end of `proposals`, until the task that serves it has started.
+    queue: Mutex<Option<mpsc::Receiver<QueuedProposal>>>,
+    /// Index of the last entry that this node has appended.
+    appended: watch::Sender<u64>,
+    clock: ClusterClock,
+    /// Human-readable reason why the local clock is not trusted, if any.
+    clock_problem: watch::Sender<Option<String>>,
+    /// Number of committed changes proposed by this node, indexed like [`AssignmentChange::KINDS`].
+    changes: [AtomicU64; AssignmentChange::KINDS.len()],
+}
+
+debug_fields!(Shared { me });
+
+/// What this node has applied.
+struct LocalLog {
+    replica: Replica,
+    /// The last entries, oldest first.
+    recent: VecDeque<Arc<Entry>>,
+}
+
+impl Log {
+    /// Spawns the tasks that append, push and compact entries, and that check the clock.
+    pub fn spawn(&self, members: &watch::Receiver<Arc<Members>>, tasks: &mut JoinSet<()>) {
+        let queue = self.0.queue.lock().take().expect("the tasks of a log are only spawned once");
+        tasks.spawn(append::run(self.clone(), queue).boxed());
+        tasks.spawn(append::save_snapshots(self.clone()).boxed());
+        tasks.spawn(push::run(self.clone(), members.clone()).boxed());
+        tasks.spawn(clocks::run(self.clone(), members.clone()).boxed());
+    }
+
+    /// Returns the gRPC service that must be served on the cluster listener.
+    pub fn service(&self) -> PlacementServer<service::PlacementService> {
+        PlacementServer::new(service::PlacementService(self.clone())).max_decoding_message_size(push::MAX_MESSAGE_SIZE)
+    }
+
+    /// Returns a channel to the services that run on another node's control threads.
+    pub fn channel(&self, address: SocketAddr, node: &NodeId) -> tonic::transport::Channel {
+        self.0.peers.channel(address, node)
+    }
+
+    /// Returns the name and generation of this process.
+    pub fn me(&self) -> &Incarnation {
+        &self.0.me
+    }
+
+    /// Subscribes to the latest state known to this node.
+    pub fn state(&self) -> watch::Receiver<Arc<State>> {
+        self.0.states.subscribe()
+    }
+
+    /// Returns the current value of [`Log::state`].
+    pub fn current_state(&self) -> Arc<State> {
+        Arc::clone(&self.0.states.borrow())
+    }
+
+    /// Subscribes to this node's view of the leader.
+    pub fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.0.leadership.subscribe()
+    }
+
+    /// Returns what this node knows about the leases of the processes in `state`.
+    pub fn lease_view(&self, state: &State) -> LeaseView {
+        self.0.leases.lock().view(Instant::now(), state)
+    }
+
+    /// Subscribes to the head of the log, which is read with every lease renewal.
+    pub fn head(&self) -> watch::Receiver<Option<LogHead>> {
+        self.0.head.subscribe()
+    }
+
+    /// Returns the expiry of this node's lease.
+    pub fn lease(&self) -> &Arc<LeaseExpiry> {
+        &self.0.expiry
+    }
+
+    /// Returns the cluster clock, which should be used for anything that depends on wall-clock time.
+    pub fn clock(&self) -> &ClusterClock {
+        &self.0.clock
+    }
+
+    /// Subscribes to the reason why this node's clock is not trusted, which is `None` unless it disagrees with those of
+    /// other nodes.
+    pub fn clock_problem(&self) -> watch::Receiver<Option<String>> {
+        self.0.clock_problem.subscribe()
+    }
+
+    /// Subscribes to the cluster ID, which is included in messages and gossip.
+    pub fn cluster(&self) -> watch::Receiver<String> {
+        self.0.cluster.subscribe()
+    }
+
+    /// Appends a change to the log, unless the latest state rejects it.
+    ///
+    /// Returns the outcome once the change is visible in this node's [`Log::state`]. Failed attempts are retried for ten
+    /// seconds.
+    ///
+    /// In rare cases, a retry cannot tell that the first attempt succeeded, and is rejected because of it. After a
+    /// rejection, callers must therefore read the state again before deciding what to do.
+    ///
+    /// # Errors
+    /// Returns a [`ProposeError`] if the store is unreachable.
+    ///
+    /// # Cancel safety
+    /// The change may still be applied after the future is dropped.
+    pub async fn propose(&self, proposal: Proposal) -> Result<ProposalResult, ProposeError> {
+        self.submit(proposal, Vec::new()).await
+    }
+
+    /// Proposes a command with this node as the author. See [`Log::propose`] for details.
+    pub async fn propose_own(&self, command: Command) -> Result<ProposalResult, ProposeError> {
+        self.propose(self.proposal(command)).await
+    }
+
+    /// Proposes a command that relies on the given processes having stopped serving.
+    ///
+    /// # Errors
+    /// Returns [`ProposeError::Renewed`] if one of them has renewed its lease since its row was read.
+    pub(crate) async fn evict(&self, command: Command, rows: Vec<LeaseRow>) -> Result<ProposalResult, ProposeError> {
+        self.submit(self.proposal(command), rows).await
+    }
+
+    fn proposal(&self, command: Command) -> Proposal {
+        Proposal::new(self.0.clock.now(), self.0.me.node.to_string(), command)
+    }
+
+    /// Returns how many of this node's proposed changes have been committed, with one count per entry in
+    /// [`AssignmentChange::KINDS`].
+    pub fn changes(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        AssignmentChange::KINDS.into_iter().zip(self.0.changes.iter().map(|count| count.load(Ordering::Relaxed)))
+    }
+
+    /// Logs a warning if the entry at `index` caused any module to lose its state.
+    pub fn log_state_loss(&self, index: u64) {
+        let state = self.current_state();
+        let mut losses: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for (module, assignment) in &state.assignments {
+            if let Some(lost) = assignment.lost.as_ref().filter(|lost| lost.index == index) {
+                losses.entry(&lost.text).or_default().push(module.as_str());
+            }
+        }
+        for (text, modules) in losses {
+            tracing::warn!(module = %outpost_proto::shard::abbreviate(modules), "{text}");
+        }
+    }
+}

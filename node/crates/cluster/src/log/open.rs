@@ -1,0 +1,193 @@
+//! Opens the placement log at startup, creating the cluster if the store has none.
+
+use std::{collections::VecDeque, net::SocketAddr, sync::Arc, time::Duration};
+
+use outpost_core::{
+    machine::{ClusterClock, clock},
+    util::Opaque,
+};
+use outpost_identity::secret::ClusterSecret;
+use outpost_placement::{Command, KnownStore, Proposal, State, StoreLineage};
+use outpost_proto::id::{Incarnation, NodeId};
+use outpost_security::NodeTls;
+use outpost_store::{
+    condition::StoreIdentity,
+    dialect::Dialect,
+    engine::StoreError,
+    placement_log::{LogTables, StoreOwner},
+};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, mpsc, watch},
+    time::{Instant, sleep},
+};
+
+use super::{
+    LocalLog, Log, Shared, append,
+    follow::{self, unreadable},
+    peers::PeerConnections,
+    replica::{Replica, random_id},
+};
+use crate::lease::table::LeaseTable;
+
+/// Delay before retrying a request to the store.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Time for which an earlier process with the same name gets to respond, including the time to connect.
+const NAMESAKE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Options for [`Log::open`].
+#[derive(Debug)]
+pub struct LogOptions {
+    pub tables: LogTables,
+    pub node: NodeId,
+    pub cluster_name: String,
+    pub secret: Option<ClusterSecret>,
+    pub trust: NodeTls,
+    pub clock: ClusterClock,
+    pub lease: Duration,
+    /// How long to wait for the store.
+    pub timeout: Duration,
+}
+
+/// Error returned by [`Log::open`].
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    #[error(
+        "failed to open the placement log in the store at {location}: {error}; check `store.url`, the credentials \
+         (`store.password_file`) and that the database is running"
+    )]
+    Unreachable { location: String, error: StoreError },
+    #[error("{location}: {}", StoreError::Obsolete)]
+    Obsolete { location: String },
+    #[error(
+        "the store at {location} belongs to a cluster with a different `cluster.secret` (secret ID {stored}, but this \
+         node has {own}); use that cluster's secret, or another database or `store.schema`. If the secret is lost or the \
+         database is a copy, see \"Taking over a database\" in docs/deployment.md"
+    )]
+    OtherSecret { location: String, stored: String, own: String },
+    #[error(
+        "the store at {location} belongs to cluster `{stored}`, but this node is configured for `{own}`; set \
+         `cluster.name = \"{stored}\"` if the application was renamed, or use another database or `store.schema`"
+    )]
+    OtherName { location: String, stored: String, own: String },
+}
+
+impl LogOptions {
+    fn owner(&self) -> StoreOwner {
+        let secret_id = self.secret.as_ref().map(|secret| secret.id().to_owned()).unwrap_or_default();
+        StoreOwner { name: self.cluster_name.clone(), secret_id }
+    }
+
+    fn check_owner(&self, StoreOwner { name, secret_id }: StoreOwner) -> Result<(), OpenError> {
+        let location = self.tables.0.display_url.clone();
+        // Whoever can write to a SQLite file owns it.
+        let has_secret = !secret_id.is_empty() && self.tables.0.dialect() != Dialect::Sqlite;
+        if has_secret && !self.secret.as_ref().is_some_and(|secret| secret.accepts(&secret_id)) {
+            let own = self.secret.as_ref().map_or("none", ClusterSecret::id).to_owned();
+            return Err(OpenError::OtherSecret { location, stored: secret_id, own });
+        }
+        if !name.is_empty() && name != self.cluster_name {
+            return Err(OpenError::OtherName { location, stored: name, own: self.cluster_name.clone() });
+        }
+        Ok(())
+    }
+
+    /// Sends a request until it succeeds or the deadline passes.
+    async fn retry<T, F>(&self, deadline: Instant, request: impl Fn() -> F) -> Result<T, OpenError>
+    where
+        F: Future<Output = Result<T, StoreError>>,
+    {
+        let location = self.tables.0.display_url.clone();
+        let mut reported = None;
+        loop {
+            let error = match request().await {
+                Ok(response) => return Ok(response),
+                Err(StoreError::Obsolete) => return Err(OpenError::Obsolete { location }),
+                Err(error) => error,
+            };
+            if matches!(error, StoreError::Rejected(_)) || Instant::now() >= deadline {
+                return Err(OpenError::Unreachable { location, error });
+            }
+            if reported.as_ref() != Some(&error) {
+                tracing::warn!(location, %error, "waiting for the store");
+                reported = Some(error);
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Creates a cluster, unless another node gets there first.
+    async fn create(&self, StoreIdentity { id, instance }: StoreIdentity) -> Result<(), StoreError> {
+        let timeline = self.tables.timeline(&instance).await?;
+        let lineage = StoreLineage { instance, ..StoreLineage::default() };
+        let mut state =
+            State { store: KnownStore { id, lineage, timeline, ..KnownStore::default() }, ..State::default() };
+        let command = Command::CreateCluster { cluster: format!("{:032x}", rand::random::<u128>()) };
+        let proposal = Proposal::new(clock::wall(), self.node.to_string(), command);
+        state.apply(1, &proposal).expect("an empty state has no cluster");
+        let replica = Replica { state: Arc::new(state), id: random_id() };
+        self.tables.create(&self.owner(), replica.position(), &replica.encode().map_err(unreadable)?).await
+    }
+}
+
+impl Log {
+    /// Checks that the store belongs to this node's cluster, migrates its schema and reads the log.
+    ///
+    /// This must be called on the control threads. The log does not change until [`Log::spawn`] has been called.
+    ///
+    /// # Errors
+    /// Returns an error if the store is unreachable for the timeout, or if it belongs to another cluster. In that case,
+    /// nothing has been written to it.
+    pub async fn open(options: LogOptions) -> Result<Self, OpenError> {
+        let deadline = Instant::now() + options.timeout;
+        let tables = &options.tables;
+        loop {
+            let owner = options.retry(deadline, || tables.owner()).await?;
+            let exists = owner.is_some();
+            options.check_owner(owner.unwrap_or_default())?;
+            let identity = options.retry(deadline, || tables.0.identify()).await?;
+            if exists {
+                break;
+            }
+            options.retry(deadline, || options.create(identity.clone())).await?;
+        }
+        let (replica, _) = options.retry(deadline, || follow::load(tables)).await?;
+
+        // The clock makes generations increase even if the log has forgotten the previous process.
+        let previous = replica.state.nodes.get(&options.node).map_or(0, |record| record.generation);
+        let me = Incarnation { node: options.node.clone(), generation: clock::wall().0.max(previous + 1) };
+        let (proposals, queue) = mpsc::channel(append::MAX_QUEUED);
+        Ok(Self(Opaque::new(Shared {
+            owner: options.owner(),
+            tables: options.tables,
+            lease_duration: options.lease,
+            expiry: Arc::default(),
+            leases: Mutex::new(LeaseTable::new(me.clone(), options.lease)),
+            leadership: watch::Sender::default(),
+            head: watch::Sender::default(),
+            renew_now: Notify::new(),
+            peers: PeerConnections::new(options.trust),
+            cluster: watch::Sender::new(replica.state.cluster.clone()),
+            states: watch::Sender::new(Arc::clone(&replica.state)),
+            local: Mutex::new(LocalLog { replica, recent: VecDeque::new() }),
+            proposals,
+            queue: Mutex::new(Some(queue)),
+            appended: watch::Sender::default(),
+            clock: options.clock,
+            clock_problem: watch::Sender::default(),
+            changes: Default::default(),
+            me,
+        })))
+    }
+
+    /// Returns the address of an earlier process with this node's name, if there is one that still responds.
+    ///
+    /// `own` is the address of this process, at which no other can be listening.
+    pub async fn running_namesake(&self, own: SocketAddr) -> Option<SocketAddr> {
+        let process = self.current_state().incarnation(&self.0.me.node)?;
+        let rows = self.0.tables.leases().await.ok()?.leases;
+        let address = rows.into_iter().find(|row| row.process == process)?.address.filter(|address| *address != own)?;
+        let response = self.hello(address, &process.node, NAMESAKE_TIMEOUT).await?;
+        (response.generation == process.generation).then_some(address)
+    }
+}

@@ -1,0 +1,136 @@
+//! Registers a node with its cluster, after checking that its program is compatible with the other versions.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use outpost_cluster::Log;
+use outpost_core::machine::Threads;
+use outpost_module::StartError;
+use outpost_placement::{
+    Command, CompatChecker, Incompatibility, Interface, Registration, Rejection, State,
+    versions::{RemovedMethod, removed_methods},
+};
+use outpost_server::NodeInfo;
+use outpost_store::database::StoreDatabase;
+use tokio::time::{Instant, sleep};
+
+/// Delay before a running node tries to register again.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// Everything that is needed to register a node.
+pub(super) struct Registrar {
+    pub(super) log: Log,
+    /// The part of the registration that does not change between attempts.
+    pub(super) registration: Registration,
+    /// The program's interfaces that have descriptors, keyed by digest.
+    pub(super) interfaces: BTreeMap<String, Interface>,
+    pub(super) versions: Arc<CompatChecker>,
+    /// The database, if a module uses the store.
+    pub(super) database: Option<Arc<StoreDatabase>>,
+    pub(super) workers: Threads,
+    /// How long to keep trying while the store is unreachable.
+    pub(super) timeout: Duration,
+}
+
+fn incompatible(rejected: &[Incompatibility]) -> StartError {
+    let problems: Vec<&str> = rejected.iter().map(|it| it.problem.as_str()).collect();
+    let overrides: Vec<String> = rejected.iter().map(|it| it.allowed_by.to_string()).collect();
+    StartError::Incompatible { problems: problems.join("; "), overrides: overrides.join(", ") }
+}
+
+impl Registrar {
+    /// Registers this node and returns the index of the resulting log entry.
+    pub(super) async fn register(&self) -> Result<u64, StartError> {
+        let Registration { node, record, .. } = &self.registration;
+        let deadline = Instant::now() + self.timeout;
+        loop {
+            let state = self.log.current_state();
+            let mut found = self.versions.incompatibilities(&state, node, record, &self.interfaces, cfg!(dev_profile));
+            found.extend(self.check_removed_methods(&state).await?);
+            let (allowed, rejected): (Vec<_>, Vec<_>) =
+                found.into_iter().partition(|it| record.overrides.contains(&it.allowed_by));
+            if !rejected.is_empty() {
+                return Err(incompatible(&rejected));
+            }
+            // Only send the interfaces that the log doesn't have yet, to keep the entry small.
+            let new = self.interfaces.iter().filter(|(digest, _)| !state.interfaces.contains_key(*digest));
+            let new_interfaces = new.map(|(digest, interface)| (digest.clone(), interface.clone())).collect();
+            let registration = Registration { new_interfaces, compared: state.index, ..self.registration.clone() };
+            match self.log.propose_own(Command::Register(registration)).await {
+                Ok(Ok(index)) => {
+                    for Incompatibility { problem, allowed_by } in allowed {
+                        tracing::warn!(problem, %allowed_by, "accepting incompatible change listed in `cluster.allow_incompatible`");
+                    }
+                    return Ok(index);
+                }
+                // Another version has joined in the meantime, so repeat the checks.
+                Ok(Err(Rejection::StaleCompatCheck { .. })) => {}
+                Ok(Err(rejected)) => return Err(StartError::Cluster(rejected.to_string())),
+                Err(error @ outpost_cluster::ProposeError::Timeout(_)) if Instant::now() < deadline => {
+                    tracing::warn!(%error, "failed to register with the cluster; retrying");
+                }
+                Err(error) => return Err(StartError::Cluster(format!("failed to register with the cluster: {error}"))),
+            }
+        }
+    }
+
+    /// Registers this node again whenever the log lacks it. Never returns.
+    ///
+    /// That happens if the node was cut off for long enough to be removed, or if the store has lost its registration.
+    pub(super) async fn stay_registered(self, info: Arc<NodeInfo>) {
+        let me = self.log.me().clone();
+        let is_missing = |state: &Arc<State>| state.nodes.get(&me.node).is_none_or(|it| it.generation < me.generation);
+        let mut states = self.log.state();
+        while states.wait_for(is_missing).await.is_ok() {
+            tracing::warn!("this node is no longer a member of the cluster; registering again");
+            if let Err(error) = self.register().await {
+                tracing::error!(%error, "failed to register again; retrying");
+                sleep(RETRY_DELAY).await;
+                continue;
+            }
+            let needs_state_check = states.borrow().nodes.get(&me.node).is_some_and(|it| it.needs_state_check);
+            if needs_state_check && info.state_check_passed.get().is_some() {
+                while self.log.propose_own(Command::PassStateCheck(me.clone())).await.is_err() {}
+            }
+        }
+    }
+
+    /// Finds methods that were removed in this version but still have pending deliveries.
+    ///
+    /// # Errors
+    /// Returns an error if the store cannot be queried. This cannot be overridden, because there is no way to tell
+    /// which deliveries would be lost.
+    async fn check_removed_methods(&self, state: &State) -> Result<Vec<Incompatibility>, StartError> {
+        let mut found = Vec::new();
+        let Some(database) = &self.database else { return Ok(found) };
+        let removed = removed_methods(state, &self.registration.node, &self.registration.record, &self.interfaces);
+        let Some(first) = removed.first() else { return Ok(found) };
+        for RemovedMethod { module, path, allowed_by, .. } in removed.iter().filter(|it| it.is_in_use) {
+            let problem = format!(
+                "{module}: this version removes {path}, which still receives events; first release a version that \
+                 marks it with `option (outpost.v1.retired) = true;`"
+            );
+            found.push(Incompatibility { problem, allowed_by: allowed_by.clone() });
+        }
+        let pending = self.workers.around(database.pending_methods()).await.map_err(|error| {
+            StartError::Store(format!(
+                "failed to check for pending deliveries to {}, which this version removes: {error}; restart the node \
+                 once the store is reachable",
+                first.path
+            ))
+        })?;
+        for (method, sender, count) in pending {
+            let Some(RemovedMethod { module, allowed_by, .. }) = RemovedMethod::for_call(&removed, &method) else {
+                continue;
+            };
+            // Report only one problem per override, even if several senders have pending deliveries.
+            if found.iter().all(|it| it.allowed_by != *allowed_by) {
+                let problem = format!(
+                    "{module}: this version removes {method}, which has {count} pending deliveries from `{sender}`; \
+                     wait until `outpost delivery list` shows that they have completed"
+                );
+                found.push(Incompatibility { problem, allowed_by: allowed_by.clone() });
+            }
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,41 @@
+//! Tests the load that an idle node puts on the application's database.
+
+use std::collections::BTreeSet;
+
+use outpost_tests::post;
+use tokio::time::sleep;
+
+use super::*;
+
+/// Time for the work that follows a start, such as the faster lease renewals, to end.
+const WARM_UP: Duration = Duration::from_secs(5);
+/// Long enough to include every periodic check, and for unused connections to be closed.
+const WINDOW: Duration = Duration::from_secs(60);
+
+/// The server logs each statement with its virtual transaction ID. Unlike the statistics views, the log has no delay.
+const LOG_TRANSACTIONS: &str = "fsync = off\nlog_statement = all\nlog_line_prefix = '%u %v '";
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn idle_node_needs_at_most_three_connections_and_three_transactions_a_second_on_postgres() {
+    let server = Postgres::with(LOG_TRANSACTIONS).await;
+    let program = || post::app(&Arc::default()).add(DURABLE(counter(&Arc::default(), PLAIN)));
+    let cluster = nodes(1).set("store.url", &server.url()).start(program).await;
+    cluster.handle::<CounterHandle>("n1").add(add("ada", 1)).await.unwrap();
+    cluster.wait_idle().await;
+    sleep(WARM_UP).await;
+
+    let before = server_log(&server).await.len();
+    let started = Instant::now();
+    sleep(WINDOW).await;
+    let log = server_log(&server).await.split_off(before);
+    let seconds = started.elapsed().as_secs_f64();
+
+    let lines = log.lines().filter_map(|line| line.strip_prefix("shop "));
+    let transactions: BTreeSet<&str> = lines.filter_map(|line| line.split(' ').next()).collect();
+    let rate = transactions.len() as f64 / seconds;
+    // The node renews its lease every second, so a lower rate means that transactions were not counted.
+    assert!((0.5..=3.0).contains(&rate), "{rate:.1} transactions a second:\n{log}");
+    let connections = server.sql("SELECT query FROM pg_stat_activity WHERE usename = 'shop'").await;
+    assert!(connections.len() <= 3, "{connections:#?}");
+}
