@@ -47,7 +47,7 @@ pub struct LeaseRenewal {
     pub has_demand: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
-/// What this node has decided about its lease.
+/// This node's decision to request or release its lease.
 struct Intent {
     /// The row that the next renewal writes.
     row: LeaseRow,

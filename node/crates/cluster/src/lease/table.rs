@@ -1,4 +1,4 @@
-//! What a node concludes from watching the lease rows: whose lease has expired, and which node is the leader. This module
+//! Watches the lease rows to determine whose lease has expired, and which node is the leader. This module
 //! performs no I/O, and callers pass in the current time.
 //!
 //! The leader is the node that runs the scheduler. It is not elected, and nodes can briefly disagree about it, because
@@ -42,7 +42,7 @@ pub enum LeaderContact {
     Silent,
     /// The leader is running, and is in contact with most of the other nodes.
     CutOffFromMajority,
-    /// The leader is running, but is no better connected than this node.
+    /// The leader is running, but is also cut off from at least half of the nodes.
     CutOff,
 }
 
@@ -201,7 +201,10 @@ impl LeaseTable {
 
     /// Returns the last seen row of a process that has stopped serving exclusive modules, or `None` if it may not have.
     pub(crate) fn expired(&self, now: Instant, process: &Incarnation) -> Option<&LeaseRow> {
-        let watched = self.rows.get(process).filter(|_| self.is_fresh(now))?;
+        if !self.is_fresh(now) {
+            return None;
+        }
+        let watched = self.rows.get(process)?;
         let mut wait = self.lease_of(watched);
         if probes::is_broken(SafetyRule::FailoverWaitsForLease) {
             wait /= 4;
@@ -211,9 +214,12 @@ impl LeaseTable {
 
     /// Returns the rows that have been unchanged for so long that their processes can be forgotten.
     pub(crate) fn abandoned(&self, now: Instant) -> Vec<LeaseRow> {
+        if !self.is_fresh(now) {
+            return Vec::new();
+        }
         let is_abandoned =
             |watched: &&WatchedRow| now - watched.unchanged_since >= MIN_REMOVAL_DELAY.max(self.lease_of(watched) * 4);
-        self.rows.values().filter(|_| self.is_fresh(now)).filter(is_abandoned).map(|it| it.row.clone()).collect()
+        self.rows.values().filter(is_abandoned).map(|it| it.row.clone()).collect()
     }
 
     /// Returns the last seen row of a process.
