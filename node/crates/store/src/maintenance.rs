@@ -1,7 +1,11 @@
 //! Runs the store's periodic background work: expiring cached responses, removing the collection rows of deleted
 //! entities, and checking for unlimited growth.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::atomic::{AtomicU32, Ordering::Relaxed},
+    time::Duration,
+};
 
 use outpost_core::machine::ClusterClock;
 use parking_lot::Mutex;
@@ -17,6 +21,8 @@ use crate::{
 
 /// Interval between expiry passes.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
+/// Number of nodes that make a pass in each interval. Every pass covers the whole cluster.
+const PASSES_PER_INTERVAL: u32 = 10;
 /// Minimum interval between growth checks. A check follows an expiry pass, so it sees a current expiry status.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
@@ -25,6 +31,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 pub(crate) struct Maintenance<'a> {
     pub(crate) database: &'a StoreDatabase,
     pub(crate) cluster: &'a str,
+    pub(crate) cluster_size: &'a AtomicU32,
     pub(crate) dedupe_ttl: Duration,
     pub(crate) clock: &'a ClusterClock,
     /// Modules whose outbox entries some node may deliver.
@@ -44,7 +51,8 @@ impl Maintenance<'_> {
         let mut checked_at = Duration::ZERO;
         loop {
             if status != ExpiryStatus::Behind {
-                self.clock.sleep(EXPIRY_INTERVAL).await;
+                let turns = self.cluster_size.load(Relaxed).div_ceil(PASSES_PER_INTERVAL).max(1);
+                self.clock.sleep(EXPIRY_INTERVAL * turns).await;
             }
             status = match self.clock.trusted() {
                 Some(now) => expiry.run_pass(now).await,

@@ -226,6 +226,7 @@ impl NodeStore {
         let maintenance = Maintenance {
             database: &self.database,
             cluster,
+            cluster_size: &self.cluster_size,
             dedupe_ttl: self.dedupe_ttl,
             clock: &clock,
             senders: &self.senders,

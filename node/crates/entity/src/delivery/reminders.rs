@@ -126,7 +126,7 @@ impl Reminders {
         let rate = context.shared.get_or_insert_with(|| RateLimit { interval, next: Mutex::new(Instant::now()) });
         if rows.is_some() {
             // No pages have been read yet, so the backlog must not be reported as idle.
-            schedule.set_paged_until(Timestamp::MIN);
+            schedule.set_next_stored(Timestamp::MIN);
         }
         let commands = CommandQueue::default();
         let reminders = Self { engine: engine.clone(), schedule, owner, rows, rate, commands };

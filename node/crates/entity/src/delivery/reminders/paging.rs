@@ -7,9 +7,12 @@
 //!
 //! **Invariant:** when an entity is evicted, its reminders are only removed from the schedule if they are due after the
 //! latest time that has been queried so far. This guarantees that a later page will find them.
+//!
+//! Each query also looks further ahead, so a shard without upcoming reminders rarely has to ask again.
 
 use std::time::Duration;
 
+use outpost_proto::id::Timestamp;
 use outpost_store::{
     scans::{DueCursor, DueEntity},
     shard_store::ShardStore,
@@ -19,8 +22,10 @@ use tokio::time::{sleep, timeout};
 
 use super::{Reminders, reminder::SavedReminders};
 
-/// How far in advance to prefetch reminders. The next query is issued when half of this window remains.
+/// How far in advance to prefetch reminders. A query is issued when the next reminder in the store is half this close.
 const PREFETCH_WINDOW: Duration = Duration::from_secs(60);
+/// How far past the prefetch window a query looks for the next reminder.
+const LOOKAHEAD: Duration = Duration::from_secs(3600);
 /// Maximum number of entities per page.
 ///
 /// The next page is read when half a page remains, so at most one and a half pages of overdue reminders are held in
@@ -41,13 +46,15 @@ impl Reminders {
             // This must happen before the query, or an entity evicted in the meantime could drop reminders that the
             // query misses.
             schedule.set_queried_until(until);
-            let page = rows.node.database.due(module, context.range(), &cursor, until, PAGE_SIZE).await;
+            let horizon = until.saturating_add(LOOKAHEAD);
+            let page = rows.node.database.due(module, context.range(), &cursor, horizon, PAGE_SIZE).await;
             // No need to report the error, since the node's health probe already reports store failures.
             let Ok(page) = page else {
                 sleep(RETRY_DELAY).await;
                 continue;
             };
-            for entity in &page {
+            let (page, later) = page.split_at(page.partition_point(|entity| entity.due <= until));
+            for entity in page {
                 self.schedule_unloaded(entity);
             }
             if let Some(last) = page.get(PAGE_SIZE - 1) {
@@ -57,10 +64,20 @@ impl Reminders {
                     let _ = timeout(RETRY_DELAY, schedule.taken.notified()).await;
                 }
             } else {
-                // We have caught up, so wait until the next window is needed.
                 cursor = DueCursor::after_time(until);
-                schedule.set_paged_until(until);
-                context.clock.reaches(until.saturating_sub(PREFETCH_WINDOW / 2)).await;
+                schedule.set_next_stored(later.first().map_or(horizon, |entity| entity.due));
+                self.wait_for_next_window().await;
+            }
+        }
+    }
+
+    /// Waits until the earliest reminder that is only in the store has to be prefetched.
+    async fn wait_for_next_window(&self) {
+        loop {
+            let next = self.schedule.next_stored().unwrap_or(Timestamp::MIN);
+            tokio::select! {
+                () = self.engine.context.clock.reaches(next.saturating_sub(PREFETCH_WINDOW / 2)) => return,
+                () = self.schedule.deferred.notified() => {}
             }
         }
     }

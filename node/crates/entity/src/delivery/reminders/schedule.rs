@@ -37,6 +37,8 @@ pub(crate) struct Schedule {
     pub(super) changed: Notify,
     /// Notified when a due alarm is checked out for firing.
     pub(super) taken: Notify,
+    /// Notified when a reminder is left to the store.
+    pub(super) deferred: Notify,
     /// Notified when a reminder is scheduled.
     added: Notify,
 }
@@ -55,8 +57,10 @@ struct Alarms {
     delivered: u64,
     /// Latest due time for which the store has been queried.
     queried_until: Timestamp,
-    /// All stored reminders due up to this time have been loaded. `None` if the shard has no store.
-    paged_until: Option<Timestamp>,
+    /// As of the last page, no reminder that is only in the store is due before this. `None` if the shard has no store.
+    next_stored: Option<Timestamp>,
+    /// Earliest due time of the reminders that have been left to the store since it was last queried.
+    next_deferred: Option<Timestamp>,
 }
 
 /// A scheduled firing of a reminder, along with retry state that is local to this instance.
@@ -124,6 +128,10 @@ impl Alarms {
         changed
     }
 
+    fn next_stored(&self) -> Option<Timestamp> {
+        self.next_stored.into_iter().chain(self.next_deferred).min()
+    }
+
     fn of(&self, key: &Key) -> &[Alarm] {
         self.by_key.get(key).map_or(&[], Vec::as_slice)
     }
@@ -171,8 +179,14 @@ impl Schedule {
     /// Removes the reminders of an evicted entity, provided that a later page will reload them from the store.
     pub(crate) fn defer_to_store(&self, key: &Key, reminders: &[SavedReminder]) {
         let mut alarms = self.alarms.lock();
-        if earliest_needed(reminders).is_some_and(|due| due > alarms.queried_until) {
-            alarms.change(key, Vec::clear);
+        let Some(due) = earliest_needed(reminders) else { return };
+        if due <= alarms.queried_until {
+            return;
+        }
+        alarms.change(key, Vec::clear);
+        if alarms.next_deferred.is_none_or(|next| due < next) {
+            alarms.next_deferred = Some(due);
+            self.deferred.notify_one();
         }
     }
 
@@ -195,10 +209,18 @@ impl Schedule {
     pub(super) fn set_queried_until(&self, until: Timestamp) {
         let mut alarms = self.alarms.lock();
         alarms.queried_until = until.max(alarms.queried_until);
+        alarms.next_stored = alarms.next_stored();
+        alarms.next_deferred = None;
     }
 
-    pub(super) fn set_paged_until(&self, until: Timestamp) {
-        self.alarms.lock().paged_until = Some(until);
+    /// Records that all stored reminders which are due before `next` have been loaded.
+    pub(super) fn set_next_stored(&self, next: Timestamp) {
+        self.alarms.lock().next_stored = Some(next);
+    }
+
+    /// Returns the earliest time at which a reminder that is not in the schedule can be due.
+    pub(super) fn next_stored(&self) -> Option<Timestamp> {
+        self.alarms.lock().next_stored()
     }
 
     /// Returns `true` if at least `count` keys are due at or before `until`.
@@ -303,7 +325,7 @@ impl Schedule {
         let alarms = self.alarms.lock();
         let overdue = alarms.queue.iter().take_while(|(at, _)| *at <= now).take(MAX_COUNTED).map(|(_, key)| key);
         let keys: BTreeSet<&Key> = overdue.chain(alarms.firing.keys()).chain(&alarms.failing).collect();
-        let is_busy = !alarms.firing.is_empty() || alarms.paged_until.is_some_and(|until| until < now);
+        let is_busy = !alarms.firing.is_empty() || alarms.next_stored().is_some_and(|next| next <= now);
         if keys.is_empty() && !is_busy && alarms.delivered == 0 {
             return None;
         }
