@@ -231,6 +231,7 @@ enum DesiredRole {
     /// instead.
     HandOver {
         epoch: Epoch,
+        since: Epoch,
         move_id: u64,
         abort_requested: bool,
     },
@@ -534,6 +535,7 @@ impl MigrationCore {
             }
             Hosting::Exclusive { from: Some(from), .. } if from.process == self.me => DesiredRole::HandOver {
                 epoch: from.epoch,
+                since: from.since,
                 move_id: from.movement.id,
                 abort_requested: from.abort_requested,
             },
@@ -837,7 +839,9 @@ fn is_obsolete(now: Uptime, instance: &Instance, desired_role: &DesiredRole, ser
             desired_role,
         ) => match desired_role {
             DesiredRole::Serve { since, .. } | DesiredRole::Hold { since } => own < since,
-            DesiredRole::Receive { epoch, .. } | DesiredRole::HandOver { epoch, .. } => own != epoch,
+            DesiredRole::Receive { epoch, .. } => own != epoch,
+            // A change of the store raises the epoch, which an instance only follows while the node has a lease.
+            DesiredRole::HandOver { since, epoch, .. } => own < since || own > epoch,
             DesiredRole::Nothing | DesiredRole::Prepare { .. } => true,
         },
     }

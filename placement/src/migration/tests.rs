@@ -414,6 +414,18 @@ fn take_back_without_lease_still_prevents_release() {
 }
 
 #[test]
+fn source_keeps_its_state_if_the_store_changes_while_it_has_no_lease() {
+    let mut world = TwoNodeCluster::owned_by_a_of(StateClass::Ephemeral);
+    world.on("a", MoveEvent::Lease { term: None });
+    world.log(Command::ChangeStore { instance: "standby".to_owned(), timeline: String::new() });
+    world.log(Command::RecoverStore { changed_at: world.state.store.changed_at, missing: Vec::new() });
+    world.change(to_b());
+    world.change(AssignmentChange::Handover);
+    assert!(world.reconcile("a").is_empty());
+    assert_eq!(describe_all(&world.on("a", MoveEvent::Lease { term: Some(2) })), ["seal"]);
+}
+
+#[test]
 fn source_repeats_release_and_keeps_state_until_moved() {
     let (mut world, source, target, move_id) = sealed();
     for _ in 0..2 {

@@ -257,6 +257,8 @@ impl AssignmentEdit<'_> {
         };
         let Some(from) = from.take() else { return Err(self.reject_step()) };
         *active = true;
+        // If the store changed during the handover, lost entries may have used the following epochs.
+        self.assignment.epoch = self.assignment.epoch.max(self.state.epochs_above);
         self.record_state_location(&from.movement.to);
         self.assignment.chosen = from.movement.is_chosen();
         let node = &from.movement.to.node;

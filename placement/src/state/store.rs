@@ -120,7 +120,7 @@ impl State {
         self.epochs_above = Epoch(self.index);
         for assignment in self.assignments.values_mut() {
             assignment.version = self.index;
-            // The two ends of a handover identify it by its epoch.
+            // The two ends of a handover identify it by its epoch, so that is raised when the handover ends.
             if assignment.source().is_none() {
                 assignment.epoch = self.epochs_above;
             }
@@ -196,7 +196,9 @@ mod tests {
     use outpost_proto::id::{ModuleName, Timestamp};
 
     use super::*;
-    use crate::{HostingKind, ModuleDeclaration, ProposalResult, Registration, StateClass, scheduler::world};
+    use crate::{
+        HostingKind, ModuleDeclaration, MoveCause, ProposalResult, Registration, StateClass, scheduler::world,
+    };
 
     const JUMP: u64 = 1_000_000;
 
@@ -214,8 +216,11 @@ mod tests {
     }
 
     fn assign(state: &mut State, name: &str) -> Result<Epoch, Rejection> {
+        change(state, AssignmentChange::Assign(process(name)))
+    }
+
+    fn change(state: &mut State, change: AssignmentChange) -> Result<Epoch, Rejection> {
         let expect = state.assignments.get(&cart()).map_or(0, |assignment| assignment.version);
-        let change = AssignmentChange::Assign(process(name));
         apply(state, Command::Assignment { module: cart(), expect, change, reason: String::new() })?;
         Ok(state.assignments[&cart()].epoch)
     }
@@ -256,6 +261,19 @@ mod tests {
         recover(&mut state, &[]).unwrap();
         assert!(assign(&mut state, "b").unwrap() > raised);
         assert!(state.losses.is_empty());
+    }
+
+    #[test]
+    fn handover_that_spans_a_change_of_the_store_ends_above_the_skipped_epochs() {
+        let mut state = recovering();
+        recover(&mut state, &[]).unwrap();
+        change(&mut state, AssignmentChange::Activated).unwrap();
+        change(&mut state, AssignmentChange::StartMove { to: process("b"), cause: MoveCause::Operator }).unwrap();
+        change(&mut state, AssignmentChange::Handover).unwrap();
+        apply(&mut state, Command::ChangeStore { instance: "third".to_owned(), timeline: String::new() }).unwrap();
+        recover(&mut state, &[]).unwrap();
+        let epoch = change(&mut state, AssignmentChange::Moved { bytes: 0, waited_us: 0 }).unwrap();
+        assert!(epoch > Epoch(2 * JUMP));
     }
 
     #[test]
