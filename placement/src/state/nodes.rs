@@ -62,7 +62,7 @@ impl State {
             self.index
         });
         if let Some(replaced) = self.nodes.get(node).cloned() {
-            self.remove_from_changed_modules(node, &replaced, &record);
+            self.update_replicas(node, &replaced, &record);
         }
         self.record_shard_keys(&record);
         record.needs_state_check = self.needs_state_check(node, &record);
@@ -135,16 +135,21 @@ impl State {
         Ok(())
     }
 
-    /// Removes a restarted node as a host of any replicated module whose interface changed with the restart, unless the
-    /// node is the module's only host.
+    /// Updates the replicated modules that a restarted node hosted before.
     ///
-    /// Otherwise, the node would serve those modules before the scheduler has checked that the versions are compatible.
-    fn remove_from_changed_modules(&mut self, node: &NodeId, before: &Node, now: &Node) {
+    /// The node is removed from those whose interface has changed, unless it is their only host. Otherwise, it would
+    /// serve them before the scheduler has checked that the versions are compatible.
+    fn update_replicas(&mut self, node: &NodeId, before: &Node, now: &Node) {
         let interface = |record: &Node, module| record.modules.get(module).map(|declared| declared.interface.clone());
         for (module, assignment) in &mut self.assignments {
             let (Hosting::Replicated { hosts } | Hosting::Pool { hosts }) = &mut assignment.hosting else { continue };
-            if interface(before, module) != interface(now, module) && hosts.len() > 1 && hosts.remove(node) {
-                assignment.version = self.index;
+            if !hosts.contains(node) {
+                continue;
+            }
+            // Reject changes that were planned on the assumption that the node is dead.
+            assignment.version = self.index;
+            if interface(before, module) != interface(now, module) && hosts.len() > 1 {
+                hosts.remove(node);
                 assignment.epoch = assignment.epoch.max(self.epochs_above).next();
             }
         }

@@ -69,6 +69,19 @@ fn packed_state_deduplicates_programs() {
 }
 
 #[test]
+fn restart_invalidates_a_plan_to_remove_the_node_from_a_replicated_module() {
+    let mut world = TestState::default();
+    world.register("a", &[("page", StateClass::None)]).unwrap();
+    world.register("b", &[("page", StateClass::None)]).unwrap();
+    world.change("page", AssignmentChange::Replicate([node("a"), node("b")].into()), "");
+    let expect = world.0.assignments[&module("page")].version;
+    world.restart("b", |_| {}).unwrap();
+    let change = AssignmentChange::Replicate([node("a")].into());
+    world.apply(Command::Assignment { module: module("page"), expect, change, reason: String::new() }).unwrap_err();
+    assert_eq!(world.0.assignments[&module("page")].hosts().len(), 2);
+}
+
+#[test]
 fn only_a_node_that_has_left_and_hosts_nothing_expires() {
     let mut world = TestState::default();
     world.register("a", &[]).unwrap();

@@ -23,7 +23,7 @@ pub struct LeaseView {
     pub renewing: BTreeSet<Incarnation>,
     /// Incarnations whose leases have expired and that are no longer allowed to serve.
     pub ended: BTreeSet<Incarnation>,
-    /// The incarnations in `ended` that are still writing to the store.
+    /// The incarnations in `ended` that have written to the store, or have first appeared, during the last lease.
     pub running_without_lease: BTreeSet<Incarnation>,
     /// Highest log index that all nodes are known to have applied.
     pub applied_by_all: u64,

@@ -287,7 +287,7 @@ impl LeaseTable {
         for (process, watched) in &self.rows {
             if self.expired(now, process).is_some() {
                 view.ended.insert(process.clone());
-                if self.is_running(now, watched) {
+                if now - watched.unchanged_since < self.lease_of(watched) {
                     view.running_without_lease.insert(process.clone());
                 }
             } else if watched.has_changed {
