@@ -397,6 +397,8 @@ pub enum Command {
     AdoptStore,
     /// Starts splitting a module or shard.
     Split(Split),
+    /// Records a split again after the store has lost it, because the nodes that have applied it cannot undo it.
+    RepeatSplit { module: ModuleName, count: u16 },
     /// Changes the assignments of multiple shards. Each change is accepted or rejected independently.
     Batch(Vec<Command>),
     /// Updates the record of a scheduled job.
@@ -572,6 +574,7 @@ impl State {
             Command::AbandonStore { lineage, reason } => self.abandon_store(lineage, reason),
             Command::FollowStore { from } => self.follow_store(from),
             Command::AdoptStore => Ok(self.adopt_store()),
+            Command::RepeatSplit { module, count } => Ok(self.repeat_split(proposal, module, *count)?.about(module)),
             Command::Split(split) => Ok(self.start_split(proposal, split)?.about(&split.module)),
             Command::Job { module, name, change } => self.change_job(module, name, change),
             Command::PauseMethod { module, method, reason } => self.pause_method(proposal, module, method, reason),

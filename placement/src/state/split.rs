@@ -19,7 +19,7 @@ use outpost_proto::{id::ModuleName, shard::abbreviate};
 use serde::{Deserialize, Serialize};
 
 use super::{Node, Proposal, Rejection, State, event_draft::EventDraft};
-use crate::{Assignment, AssignmentVersion, Hosting, Move, MoveCause, Sharding, StateClass};
+use crate::{Assignment, AssignmentVersion, Hosting, Move, MoveCause, Sharding, StateClass, StateLocation};
 
 /// A request to split a module or shard.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -29,6 +29,10 @@ pub struct Split {
     pub expect: AssignmentVersion,
     /// Number of shards to create.
     pub count: u16,
+}
+
+fn invalid(module: &ModuleName, problem: &str) -> Rejection {
+    Rejection::InvalidChange { module: module.clone(), problem: problem.to_owned() }
 }
 
 impl State {
@@ -67,7 +71,7 @@ impl State {
 
     pub(super) fn start_split(&mut self, proposal: &Proposal, split: &Split) -> Result<EventDraft, Rejection> {
         let &Split { ref module, expect, count } = split;
-        let reject = |problem: &str| Rejection::InvalidChange { module: module.clone(), problem: problem.to_owned() };
+        let reject = |problem: &str| invalid(module, problem);
         self.shards.check_split(module, count).map_err(|problem| reject(&problem))?;
         self.check_version(module, expect)?;
         let keys = self.agreed_sharding(module).map_err(|problem| reject(&problem))?.keys.clone();
@@ -111,13 +115,44 @@ impl State {
     }
 
     pub(super) fn complete_split(&mut self, module: &ModuleName, parent: Assignment) -> Result<EventDraft, Rejection> {
+        let Some(count) = parent.moving().and_then(|moving| moving.split) else {
+            return Err(invalid(module, "no split is in progress"));
+        };
+        self.replace_with_shards(module, count, parent)
+    }
+
+    pub(super) fn repeat_split(
+        &mut self,
+        proposal: &Proposal,
+        module: &ModuleName,
+        count: u16,
+    ) -> Result<EventDraft, Rejection> {
+        let Some(mut parent) = self.assignments.get(module).cloned() else {
+            return self.start_split(proposal, &Split { module: module.clone(), expect: 0, count });
+        };
+        self.shards.check_split(module, count).map_err(|problem| invalid(module, &problem))?;
+        let keys = self.agreed_sharding(module).map_err(|problem| invalid(module, &problem))?.keys.clone();
+        if parent.state_location == Some(StateLocation::Memory) {
+            let text = "in-memory state was lost, because the database has lost the module's last split".to_owned();
+            parent.lost = Some(self.loss(proposal, text));
+        }
+        let event = self.replace_with_shards(module, count, parent)?;
+        if !module.is_shard() {
+            self.shards.keys.insert(module.clone(), keys);
+        }
+        Ok(event)
+    }
+
+    /// Gives the shards of `module` to its owner.
+    fn replace_with_shards(
+        &mut self,
+        module: &ModuleName,
+        count: u16,
+        parent: Assignment,
+    ) -> Result<EventDraft, Rejection> {
         let epoch = self.next_epoch(&parent);
-        let Hosting::Exclusive { owner, since, moving: Some(Move { split: Some(count), .. }), .. } = parent.hosting
-        else {
-            return Err(Rejection::InvalidChange {
-                module: module.clone(),
-                problem: "no split is in progress".to_owned(),
-            });
+        let Hosting::Exclusive { owner, since, from: None, .. } = parent.hosting else {
+            return Err(invalid(module, "the module does not have a single owner"));
         };
         self.last_split = self.index;
         let shards = self.shards.split(module, count);

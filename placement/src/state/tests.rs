@@ -158,6 +158,22 @@ fn protocol_levels_in_a_cluster_differ_by_one_at_most() {
 }
 
 #[test]
+fn lost_split_is_repeated_during_the_recovery() {
+    let mut world = TestState::default();
+    world.register("a", &[("cart", StateClass::Ephemeral)]).unwrap();
+    let sharding = Sharding { count: 1, keys: MethodKeys::default() };
+    world.restart("a", |it| Arc::make_mut(&mut it.modules).get_mut("cart").unwrap().sharding = Some(sharding)).unwrap();
+    world.assign("cart", "a");
+    world.change("cart", AssignmentChange::Activated, "");
+    world.apply(Command::ChangeStore { instance: "standby".to_owned(), timeline: String::new() }).unwrap();
+
+    world.apply(Command::RepeatSplit { module: module("cart"), count: 2 }).unwrap();
+    assert_eq!(world.0.assignments.keys().collect::<Vec<_>>(), [&module("cart/0"), &module("cart/1")]);
+    assert!(world.lost("cart/1").is_some_and(|text| text.starts_with("in-memory state was lost")));
+    world.apply(Command::RepeatSplit { module: module("cart"), count: 2 }).unwrap_err();
+}
+
+#[test]
 fn module_is_split_only_if_all_programs_have_the_same_keys() {
     let keyed_by = |wire: &'static str| {
         move |record: &mut Node| {

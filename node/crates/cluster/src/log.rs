@@ -92,11 +92,13 @@ pub(crate) struct Shared {
 
 debug_fields!(Shared { me });
 
-/// What this node has applied.
+/// The part of the log that this node has applied.
 struct LocalLog {
     replica: Replica,
     /// The last entries, oldest first.
     recent: VecDeque<Arc<Entry>>,
+    /// The last state before each change of the store, until it has been checked for lost entries.
+    before_changes: Vec<Arc<State>>,
 }
 
 impl Log {

@@ -447,6 +447,7 @@ fn audit_entry(command: &Command) -> (&'static str, String) {
         | Command::RecoverStore { .. }
         | Command::AbandonStore { .. }
         | Command::FollowStore { .. }
+        | Command::RepeatSplit { .. }
         | Command::ReportStoreLoss { .. }
         | Command::Notice(_) => ("other", String::new()),
     }

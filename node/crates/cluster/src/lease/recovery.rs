@@ -4,10 +4,10 @@
 //! therefore lasts for a lease, unless every node has applied the entry that began it without losing its lease. No
 //! lost entry can then have given anything to another node. A mere restart loses no entries, so the leases don't matter.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use outpost_placement::{Command, Notice, State, StateLocation, StoreLineage, StoreRecovery};
-use outpost_proto::id::{Incarnation, NodeId};
+use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{Log, Member, Members, view};
@@ -32,8 +32,10 @@ pub fn rival<'a>(me: &NodeId, own: &StoreLineage, members: &'a Members) -> Optio
 pub struct StoreWatcher {
     log: Log,
     members: watch::Receiver<Arc<Members>>,
-    /// The state as of the previous step.
-    previous: Arc<State>,
+    /// Whether the store was abandoned as of the previous step.
+    was_abandoned: bool,
+    /// The splits that this node has applied, but that the log may have lost, and their numbers of shards.
+    splits: BTreeMap<ModuleName, u16>,
     /// Time at which this node learned of the latest change of the store.
     changed_at: Instant,
     /// The last instance on which this node was part of a working cluster.
@@ -45,8 +47,16 @@ pub struct StoreWatcher {
 
 impl StoreWatcher {
     pub fn new(log: Log, members: watch::Receiver<Arc<Members>>) -> Self {
-        let previous = log.current_state();
-        Self { log, members, previous, changed_at: Instant::now(), used: None, rival_since: None, claimed: None }
+        Self {
+            was_abandoned: log.current_state().store.abandoned.is_some(),
+            log,
+            members,
+            splits: BTreeMap::new(),
+            changed_at: Instant::now(),
+            used: None,
+            rival_since: None,
+            claimed: None,
+        }
     }
 
     /// Takes a step after every renewal. A proposal that fails is made again in the next step.
@@ -54,16 +64,19 @@ impl StoreWatcher {
         let mut heads = self.log.head();
         while heads.changed().await.is_ok() {
             let state = self.log.current_state();
-            let previous = std::mem::replace(&mut self.previous, Arc::clone(&state));
-            if state.store.changed_at != previous.store.changed_at {
+            for previous in self.log.take_states_before_changes() {
+                let state = self.log.current_state();
                 tracing::warn!(instance = state.store.lineage.instance, "the database has restarted or failed over");
                 self.changed_at = Instant::now();
                 self.rival_since = None;
+                self.splits.extend(previous.shards.splits().map(|(module, count)| (module.clone(), count)));
                 self.report_lost_moves(&previous, &state).await;
             }
-            if let (None, Some(reason)) = (&previous.store.abandoned, &state.store.abandoned) {
+            let was_abandoned = std::mem::replace(&mut self.was_abandoned, state.store.abandoned.is_some());
+            if !was_abandoned && let Some(reason) = &state.store.abandoned {
                 tracing::error!("stopped using the database, because {reason}");
             }
+            self.repeat_lost_splits().await;
             if let Some(command) = self.next_command(&state) {
                 let _ = self.log.propose_own(command).await;
             }
@@ -74,6 +87,14 @@ impl StoreWatcher {
             {
                 self.claimed = Some(state.store.changed_at);
             }
+        }
+    }
+
+    async fn repeat_lost_splits(&mut self) {
+        let state = self.log.current_state();
+        self.splits.retain(|module, _| !state.shards.is_split(module.as_str()));
+        for (module, &count) in &self.splits {
+            let _ = self.log.propose_own(Command::RepeatSplit { module: module.clone(), count }).await;
         }
     }
 
@@ -138,7 +159,7 @@ impl StoreWatcher {
     /// Reports the in-memory modules whose state is lost because the log has forgotten that they moved (INV-11).
     async fn report_lost_moves(&self, previous: &State, state: &State) {
         let me = &self.log.me().node;
-        let mut lost = std::collections::BTreeMap::new();
+        let mut lost = BTreeMap::new();
         for (name, before) in &previous.assignments {
             let now = state.assignments.get(name).map(|assignment| assignment.hosts()).unwrap_or_default();
             let is_involved = before.hosts().contains(&me) || now.contains(&me);

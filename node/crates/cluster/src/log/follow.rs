@@ -15,6 +15,8 @@ use super::{
 
 /// Number of entries that are kept in memory, to be pushed to nodes that have missed them.
 const MAX_RECENT: usize = 64;
+/// Minimum number of indexes to skip when the store changes. This covers a lagging standby even if the clock is wrong.
+const MIN_SKIP: u64 = 1000;
 
 pub(super) fn unreadable(problem: impl Display) -> StoreError {
     StoreError::Rejected(format!(
@@ -73,6 +75,11 @@ impl Log {
         self.0.local.lock().replica.clone()
     }
 
+    /// Returns the last state that this node had before each change of the store since the previous call.
+    pub(crate) fn take_states_before_changes(&self) -> Vec<Arc<State>> {
+        std::mem::take(&mut self.0.local.lock().before_changes)
+    }
+
     /// Returns `true` if this node has applied the log up to `head`.
     pub(crate) fn has_reached(&self, head: &LogHead) -> bool {
         let replica = self.replica();
@@ -122,7 +129,8 @@ impl Log {
         let timeline = if has_lost_entries { String::new() } else { self.0.tables.timeline(instance).await? };
         // No epoch is higher than the index that assigned it, and a log grows by less than an entry per millisecond. The
         // clock is therefore ahead of all lost entries, even if no node remembers them.
-        let index = self.0.clock.now().0.max(self.current_state().index).max(head.last.index) + 1;
+        let known = self.current_state().index.max(head.last.index);
+        let index = self.0.clock.now().0.max(known + MIN_SKIP) + 1;
         let position = LogPosition { index, id: random_id() };
         let proposal = self.proposal(Command::ChangeStore { instance: instance.clone(), timeline });
         let (entry, changed) = replica.extend(position, &proposal).expect("a change of the store is never rejected");
@@ -138,9 +146,13 @@ impl Log {
             return;
         }
         if !applied.iter().any(|entry| entry.follows == previous.id) {
-            // This node may have acted on entries that are lost, so its lease no longer proves anything.
+            // This node may have acted on entries that are lost, so its lease proves nothing.
             self.0.expiry.revoke();
             local.recent.clear();
+        }
+        if replica.state.store.changed_at != local.replica.state.store.changed_at {
+            let before = Arc::clone(&local.replica.state);
+            local.before_changes.push(before);
         }
         local.recent.extend(applied.into_iter().filter(|entry| entry.index > previous.index).map(Arc::new));
         let excess = local.recent.len().saturating_sub(MAX_RECENT);

@@ -169,7 +169,7 @@ impl Log {
             peers: PeerConnections::new(options.trust),
             cluster: watch::Sender::new(replica.state.cluster.clone()),
             states: watch::Sender::new(Arc::clone(&replica.state)),
-            local: Mutex::new(LocalLog { replica, recent: VecDeque::new() }),
+            local: Mutex::new(LocalLog { replica, recent: VecDeque::new(), before_changes: Vec::new() }),
             proposals,
             queue: Mutex::new(Some(queue)),
             appended: watch::Sender::default(),
