@@ -43,6 +43,9 @@ async fn isolated_node_stays_ready_and_only_gives_up_its_exclusive_modules() {
         network.cut_off(isolated);
         let has_failed_over = |view: &Cluster| owner(view, "kinds").is_some_and(|owner| owner != node.name);
         fleet.until(other, "the failover", START, has_failed_over).await;
+        let problem = format!("on {}, the node has no lease because it cannot reach the leader", node.name);
+        let is_reported = |view: &Cluster| view.problems.iter().any(|line| line.starts_with(&problem));
+        fleet.until(other, "the isolation to be reported", START, is_reported).await;
         // Give the node two leases in which to misbehave.
         sleep(4 * SECOND).await;
         stateless.more(20).await;

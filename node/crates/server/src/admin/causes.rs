@@ -11,13 +11,13 @@ use std::collections::BTreeSet;
 
 use indexmap::IndexMap;
 use outpost_call::supervision::Problem;
-use outpost_cluster::{LeaderContact, Leadership, Member, Members, NotReadyReason};
+use outpost_cluster::{LeaderContact, Leadership, LeaseView, Member, Members, NotReadyReason};
 use outpost_core::health::{LeaseHealth, Symptom};
 use outpost_placement::{Hosting, Node, State};
 use outpost_proto::{
     admin::v1::ClusterModule,
     external::TARGET,
-    id::{ModuleName, NodeId},
+    id::{Incarnation, ModuleName, NodeId},
     shard::abbreviate,
 };
 
@@ -43,9 +43,17 @@ pub(super) fn lines(
     modules: &[ClusterModule],
     me: &NodeId,
     leadership: &Leadership,
+    leases: &LeaseView,
 ) -> StatusLines {
     let mut causes = RootCauses::default();
     causes.add_store(state, me, leadership);
+    // Gossip cannot tell an isolated node from a crashed one, but its lease row can.
+    for (node, member) in members.iter().filter(|(_, member)| !member.alive && !member.is_new) {
+        let process = Incarnation { node: node.clone(), generation: member.generation };
+        if leadership.contact == LeaderContact::Connected && leases.running_without_lease.contains(&process) {
+            causes.add(None, Some(node), CauseKey::text(ISOLATED), ISOLATED);
+        }
+    }
     for (node, member) in members.iter().filter(|(_, member)| member.alive) {
         if member.store.instance != state.store.lineage.instance && member.lease.is_held() {
             let text = format!(
@@ -366,7 +374,14 @@ mod tests {
     }
 
     fn lines_of(members: &Members, modules: &[ClusterModule]) -> StatusLines {
-        lines(&State::default(), members, modules, &NodeId::parse("a").unwrap(), &Leadership::default())
+        lines(
+            &State::default(),
+            members,
+            modules,
+            &NodeId::parse("a").unwrap(),
+            &Leadership::default(),
+            &LeaseView::default(),
+        )
     }
 
     #[test]

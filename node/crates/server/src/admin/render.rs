@@ -61,7 +61,7 @@ pub(crate) fn cluster(
     let wrong_clocks = alive.clone().filter(|(_, member)| !member.clock_problem.is_empty());
     faults.extend(wrong_clocks.map(|(name, member)| format!("on {name}, {}", member.clock_problem)));
     faults.extend(alive.flat_map(|(name, member)| member.trust.problems(name, now)));
-    let causes = causes::lines(state, members, &modules, &view.me, leadership);
+    let causes = causes::lines(state, members, &modules, &view.me, leadership, &lease_view);
     if !probes::is_broken(SafetyRule::StatusReportsProblems) {
         faults.extend(causes.all);
     }
