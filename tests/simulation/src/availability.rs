@@ -13,7 +13,7 @@ const START_MS: u64 = 1000;
 /// Time for which an eviction can still arrive after a node was out of touch, in milliseconds.
 const EVICTION_MS: u64 = 10_000;
 
-/// What a node does with a replicated module at one instant.
+/// The status of a replicated module on one node at one instant.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ReplicaSample {
     /// Whether the node's own view of the placement lists it as a host.
@@ -57,7 +57,7 @@ impl Availability {
                     format!("{node} hosts `{module}`, but admits no calls to it"),
                 );
             } else if has_stopped && module == PAGE && !may_be_evicted {
-                let text = format!("{node} no longer hosts `{module}`, which should run on every node");
+                let text = format!("{node} has stopped hosting `{module}`, which should run on every node");
                 book::violation("INV-33, lost replica", text);
             }
         }

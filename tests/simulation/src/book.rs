@@ -245,9 +245,8 @@ pub fn settle() {
         settle_given_up(book);
         for UnverifiedAdmission { call, module, node } in std::mem::take(&mut book.suspects) {
             // The entries that a node has applied are only visible once it has started.
-            let (Some(record), Some(generation)) = (book.truth.get(module), book.generations.get(&node)) else {
-                continue;
-            };
+            let Some(generation) = book.generations.get(&node) else { continue };
+            let Some(record) = book.truth.get(module) else { continue };
             if let Some((owner, of)) = &record.owner
                 && !book.may_serve(&node, module, record)
             {

@@ -361,17 +361,16 @@ impl Network {
             socket.queue.push_back((from, message));
             wakers.extend(socket.waker.take());
         }
-        let ids: Vec<u64> = self.connections.keys().copied().collect();
-        for id in ids {
+        let is_busy = |connection: &Connection| connection.to.iter().any(|direction| !direction.flight.is_empty());
+        let busy: Vec<u64> = self.connections.iter().filter(|(_, it)| is_busy(it)).map(|(id, _)| *id).collect();
+        for id in busy {
             for to in [0, 1] {
                 while self.deliver_segment(id, to, wakers) {}
             }
-            let connection = &self.connections[&id];
-            let gone = [0, 1].map(|end| !self.is_current(&connection.ends[end]));
-            if gone == [true, true] {
-                self.connections.remove(&id);
-            }
         }
+        let mut connections = std::mem::take(&mut self.connections);
+        connections.retain(|_, connection| connection.ends.iter().any(|end| self.is_current(end)));
+        self.connections = connections;
     }
 
     /// Delivers the next segment to one end of a connection. Returns `false` if none can be delivered yet.
@@ -411,6 +410,7 @@ impl Network {
         if opens {
             connection.ends[to].boot = boot;
             if !listens {
+                connection.ends[to].dropped = true;
                 self.push(id, 1 - to, Segment::Reset);
                 return true;
             }
