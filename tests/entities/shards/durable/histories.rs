@@ -261,6 +261,7 @@ async fn postgres_holds_through_a_thousand_connections_cut_around_the_commit() {
 async fn relay(mut node: TcpStream, port: u16, cuts_left: Arc<watch::Sender<usize>>) -> std::io::Result<()> {
     /// Size of the `Sync` message, which ends a statement and lets the server commit.
     const SYNC: usize = 5;
+    const COMMIT: &[u8] = b".outpost_commit(";
     let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
     node.set_nodelay(true)?;
     server.set_nodelay(true)?;
@@ -270,7 +271,7 @@ async fn relay(mut node: TcpStream, port: u16, cuts_left: Arc<watch::Sender<usiz
         tokio::select! {
             size = node.read(&mut request) => {
                 let bytes = Some(&request[..size?]).filter(|bytes| !bytes.is_empty()).ok_or(std::io::ErrorKind::BrokenPipe)?;
-                let is_chosen = bytes.windows(19).any(|it| it == b"FROM outpost_commit") && rand::random_ratio(1, 3);
+                let is_chosen = bytes.windows(COMMIT.len()).any(|it| it == COMMIT) && rand::random_ratio(1, 3);
                 if is_chosen && cuts_left.send_if_modified(|left| left.checked_sub(1).map(|less| *left = less).is_some()) {
                     break bytes;
                 }
