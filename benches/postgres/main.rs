@@ -24,6 +24,7 @@ mod deployment;
 mod failover;
 mod latency;
 mod load;
+mod moves;
 mod peer;
 mod proxy;
 mod throughput;
@@ -47,6 +48,7 @@ Benchmarks (all except `snapshot` run by default):
   latency     Write latency with one caller, at a round-trip time of 2 and 10 ms
   throughput  Write throughput with 256 callers vs. axum, at a round-trip time of 0, 2 and 10 ms
   failover    Failover of 256 shards with outbox backlogs, at a round-trip time of 10 ms
+  move        The slowest write during each of 100 moves of a shard, at a round-trip time of 2 ms
   backlog     Transfers with and without a large outbox backlog
   snapshot    Transfers with and without a long-running snapshot
 
@@ -61,7 +63,7 @@ Options:
 
 Cargo runs benchmarks in `benches/`, so relative paths are resolved from that directory.";
 
-const DEFAULT_BENCHMARKS: [&str; 4] = ["latency", "throughput", "failover", "backlog"];
+const DEFAULT_BENCHMARKS: [&str; 5] = ["latency", "throughput", "failover", "move", "backlog"];
 
 /// A `wallets` binary to measure.
 struct Build {
@@ -149,6 +151,7 @@ fn main() {
                 "latency" => latency::run(&options).await,
                 "throughput" => throughput::run(&options).await,
                 "failover" => failover::run(&options).await,
+                "move" => moves::run(&options).await,
                 "backlog" => transfers::backlog(&options).await,
                 "snapshot" => transfers::snapshot(&options).await,
                 _ => unreachable!("benchmark names are validated during parsing"),
