@@ -135,7 +135,7 @@ impl Readiness {
         }
         let store = self.store.as_ref().filter(|store| needs_store && !store.has_committed());
         let store_error = store.map(|store| match &store.condition().borrow().outage {
-            Some(outage) => format!("it cannot write to the store: {outage}; check `store.url`"),
+            Some(outage) => format!("it cannot write to the store: {outage}; check the database, its load and its URL"),
             None => String::new(),
         });
         if let Some(error) = self.cluster_error(&state, &members).or(store_error) {

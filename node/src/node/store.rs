@@ -49,7 +49,9 @@ impl StorageBackends {
         if url.is_empty() || (is_implicit && !is_needed) {
             url = store_url::IN_MEMORY;
         }
-        if let Some(module) = durable.filter(|_| settings.store.url.expose().is_empty()) {
+        if let Some(module) = durable
+            && settings.store.url.expose().is_empty()
+        {
             return Err(StartError::Store(format!(
                 "module `{}` is durable, but `store.url` is not set (in tests, use `store.url = \"sqlite::memory:\"`)",
                 module.name

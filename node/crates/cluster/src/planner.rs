@@ -136,7 +136,7 @@ impl PlacementPlanner {
         }
     }
 
-    /// Removes at most one node that left more than `forget_after` ago and is no longer referenced.
+    /// Removes at most one node that left more than `forget_after` ago and that no assignment refers to.
     async fn remove_departed_node(&self, state: &State) {
         let now = self.log.clock().now().0;
         let after = self.forget_after.max(LEAVE_RETRY_WINDOW).as_millis();
@@ -186,7 +186,9 @@ impl PlacementPlanner {
         settled_inputs: &mut Option<PlanInputs>,
     ) {
         // A split replaces assignments, so commit it first and plan against the resulting state in the next round.
-        if let Some(split) = state.first_split().filter(|_| state.store.is_settled()) {
+        if state.store.is_settled()
+            && let Some(split) = state.first_split()
+        {
             self.propose(Command::Split(split), Vec::new()).await;
             return;
         }

@@ -68,9 +68,7 @@ fn readiness_problem(node_info: &NodeInfo, tls: &NodeTls) -> Option<String> {
     if node_info.state_check_passed.get().is_some() {
         return node_info.unready.lock().as_ref().map(|unready| match &unready.module {
             Some(module) => format!("module `{module}` has not started on this node; see `outpost status`\n"),
-            None => {
-                "this node cannot use the cluster's store or reach its other nodes; see `outpost status`\n".to_owned()
-            }
+            None => "this node is waiting for the store or for the other nodes; see `outpost status`\n".to_owned(),
         });
     }
     let modules = names(node_info.unreadable().map(|supervisor| supervisor.module()));

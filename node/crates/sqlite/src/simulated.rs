@@ -327,7 +327,7 @@ impl FaultyEngine {
             if RESTARTS.get() != restarts {
                 return;
             }
-            // The sender is no longer waiting for the result.
+            // The sender has stopped waiting for the result.
             match write {
                 LateWrite::Batch(batch) => drop(self.0.commit(batch).await),
                 LateWrite::Coordination(script) => drop(self.0.coordinate(script).await),

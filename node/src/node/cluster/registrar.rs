@@ -81,7 +81,7 @@ impl Registrar {
         let is_missing = |state: &Arc<State>| state.nodes.get(&me.node).is_none_or(|it| it.generation < me.generation);
         let mut states = self.log.state();
         while states.wait_for(is_missing).await.is_ok() {
-            tracing::warn!("this node is no longer a member of the cluster; registering again");
+            tracing::warn!("this node has been removed from the cluster; registering again");
             if let Err(error) = self.register().await {
                 tracing::error!(%error, "failed to register again; retrying");
                 sleep(RETRY_DELAY).await;
@@ -97,7 +97,7 @@ impl Registrar {
     /// Finds methods that were removed in this version but still have pending deliveries.
     ///
     /// # Errors
-    /// Returns an error if the store cannot be queried. This cannot be overridden, because there is no way to tell
+    /// Returns an error if the store cannot be queried. This cannot be overridden, because the node cannot tell
     /// which deliveries would be lost.
     async fn check_removed_methods(&self, state: &State) -> Result<Vec<Incompatibility>, StartError> {
         let mut found = Vec::new();

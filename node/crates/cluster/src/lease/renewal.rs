@@ -225,7 +225,10 @@ impl LeaseRenewal {
     /// Clears the term when the lease expires or is revoked, even while a renewal is in flight.
     async fn report_expiry(&self, mut until: watch::Receiver<Option<Instant>>) {
         loop {
-            let end = until.borrow_and_update().filter(|_| self.term.borrow().is_some());
+            let mut end = *until.borrow_and_update();
+            if self.term.borrow().is_none() {
+                end = None;
+            }
             tokio::select! {
                 biased;
                 Ok(()) = until.changed() => continue,

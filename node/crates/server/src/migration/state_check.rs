@@ -179,7 +179,7 @@ impl StateCheck {
                 // Give up eventually, so that a module that cannot start anywhere does not block the rollout of its
                 // fix.
                 CheckOutcome::Undecided if undecided_since.elapsed() >= self.limit => break,
-                // On a platform without a network between containers, there is no state that could be transferred.
+                // On a platform without a network between containers, state is never transferred.
                 CheckOutcome::Undecided if self.log.leadership().borrow().contact == LeaderContact::CutOff => break,
                 CheckOutcome::Undecided => sleep(RECHECK_DELAY).await,
                 CheckOutcome::Unreadable => {
