@@ -63,6 +63,7 @@ impl StoreWatcher {
     pub async fn run(mut self) {
         let mut heads = self.log.head();
         while heads.changed().await.is_ok() {
+            // Read the state first, so that `changed_at` covers every change in it. Otherwise, a recovery could end early.
             let state = self.log.current_state();
             for previous in self.log.take_states_before_changes() {
                 let state = self.log.current_state();

@@ -15,7 +15,7 @@ use super::{
 
 /// Number of entries that are kept in memory, to be pushed to nodes that have missed them.
 const MAX_RECENT: usize = 64;
-/// Minimum number of indexes to skip when the store changes. This covers a lagging standby even if the clock is wrong.
+/// Minimum number of indexes to skip when the store changes. If the clock is slow, this many lost entries are covered.
 const MIN_SKIP: u64 = 1000;
 
 pub(super) fn unreadable(problem: impl Display) -> StoreError {

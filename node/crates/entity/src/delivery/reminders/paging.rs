@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Reminders, reminder::SavedReminders};
 
-/// How far in advance to prefetch reminders. A query is issued when the next reminder in the store is half this close.
+/// How far in advance to prefetch reminders. The shard queries the store half a window before the next one is due.
 const PREFETCH_WINDOW: Duration = Duration::from_secs(60);
 /// How far past the prefetch window a query looks for the next reminder.
 const LOOKAHEAD: Duration = Duration::from_secs(3600);

@@ -57,7 +57,8 @@ struct Alarms {
     delivered: u64,
     /// Latest due time for which the store has been queried.
     queried_until: Timestamp,
-    /// As of the last page, no reminder that is only in the store is due before this. `None` if the shard has no store.
+    /// The paging task has loaded every stored reminder that is due before this time. It stays `None` if the shard has no
+    /// store.
     next_stored: Option<Timestamp>,
     /// Earliest due time of the reminders that have been left to the store since it was last queried.
     next_deferred: Option<Timestamp>,
