@@ -17,9 +17,11 @@ use crate::{condition::StoreIdentity, database::StoreDatabase, engine::StoreErro
 /// Maximum number of entries in a response.
 const PAGE: usize = 256;
 
-const HEAD: &str = "SELECT 'head ' || id || ' ' || position || ' ' || entry_id || ' ' || snapshot_position || ' ' \
-                    || (SELECT coalesce(max(revision), 0) FROM outpost_deletions) || ' ' || outpost_instance() \
-                    FROM outpost_cluster, outpost_store";
+/// This avoids a join. PostgreSQL assumes that a table which it has never analyzed has hundreds of rows, and would
+/// compile the query with its JIT on every request.
+const HEAD: &str = "SELECT 'head ' || (SELECT id FROM outpost_store) || ' ' || position || ' ' || entry_id || ' ' \
+                    || snapshot_position || ' ' || (SELECT coalesce(max(revision), 0) FROM outpost_deletions) || ' ' \
+                    || outpost_instance() FROM outpost_cluster";
 const LEASES: &str = "SELECT 'lease ' || node || ' ' || generation || ' ' || sequence || ' ' || is_leased || ' ' \
                       || lease_ms || ' ' || applied || ' ' || is_serving || ' ' || is_outnumbered || ' ' || claim \
                       || ' ' || address FROM outpost_leases";
