@@ -73,6 +73,15 @@ impl LeaseRenewal {
         &self.log.0.expiry
     }
 
+    fn is_registered(&self, state: &State) -> bool {
+        state.incarnation(&self.log.me().node).as_ref() == Some(self.log.me())
+    }
+
+    async fn registered(&self) {
+        // The log owns the sender, so this cannot fail.
+        let _ = self.log.state().wait_for(|state| self.is_registered(state)).await;
+    }
+
     async fn renew_periodically(&self, until: watch::Sender<Option<Instant>>) {
         let shared = &self.log.0;
         let row = LeaseRow {
@@ -84,10 +93,14 @@ impl LeaseRenewal {
         let mut pace = Pace::new(&self.log);
         loop {
             let sent_at = Instant::now();
+            let was_registered = self.is_registered(&self.log.current_state());
             match self.renew(&mut intent, &until).await {
                 // The lease is granted by the first renewal that asks for it.
                 Ok(()) if intent.wants_lease && !intent.row.is_leased => {}
-                Ok(()) => self.pause(sent_at, &mut pace, intent.wants_lease).await,
+                Ok(()) => tokio::select! {
+                    () = self.pause(sent_at, &mut pace, intent.wants_lease) => {}
+                    () = self.registered(), if !was_registered => {}
+                },
                 Err(error) => {
                     self.report_outage(&error);
                     sleep(self.interval() / 4).await;
@@ -121,7 +134,7 @@ impl LeaseRenewal {
         let state = log.current_state();
         self.decide(intent, &state, leases);
         let is_eligible = state.store.lineage.instance == head.store.instance
-            && state.incarnation(&log.me().node).as_ref() == Some(log.me())
+            && self.is_registered(&state)
             // A node whose lease is unbroken knows that no lost entry has given its modules to anyone else.
             && (state.store.recovery.is_none() || self.expiry().is_valid());
         if !intent.wants_lease {
