@@ -1,6 +1,6 @@
 //! Handlers for the storefront's pages and forms. The templates are in `templates/`.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use askama::Template;
 use axum::{
@@ -10,6 +10,7 @@ use axum::{
 };
 use outpost::web;
 use serde::Deserialize;
+use tonic::Request;
 
 use super::{StorefrontState, session::Session};
 use crate::{
@@ -23,15 +24,19 @@ use crate::{
     },
 };
 
+/// How long the home page waits for the cart. A cart has a single owner, so it is unavailable during a failover.
+const CART_TIMEOUT: Duration = Duration::from_millis(750);
+
 #[derive(Template)]
 #[template(path = "home.html")]
 struct HomePage {
     products: Vec<Product>,
-    lines: Vec<CartLine>,
+    /// The contents of the cart, or `None` if it is unavailable.
+    cart: Option<Vec<CartLine>>,
     /// Idempotency key embedded in the checkout form, so that submitting the form twice only places one order.
     key: u64,
     /// Each module that has contributed to the page, and the node that it ran on.
-    nodes: [(&'static str, String); 3],
+    nodes: Vec<(&'static str, String)>,
 }
 
 #[derive(Template)]
@@ -68,18 +73,21 @@ pub(super) async fn home(
     Extension(Session { user_id }): Extension<Session>,
 ) -> web::Result<Html<String>> {
     let catalog = shop.catalog.list(CatalogListRequest::default()).await?;
-    let cart = shop.cart.get(CartGetRequest { user_id }).await?;
-    let nodes = [
-        ("storefront", shop.ctx.node().to_owned()),
-        ("catalog", served_by::node(&catalog)),
-        ("cart", served_by::node(&cart)),
-    ];
-    page(&HomePage {
-        products: catalog.into_inner().products,
-        lines: cart.into_inner().lines,
-        key: rand::random(),
-        nodes,
-    })
+    let mut nodes = vec![("storefront", shop.ctx.node().to_owned()), ("catalog", served_by::node(&catalog))];
+
+    let mut request = Request::new(CartGetRequest { user_id });
+    request.set_timeout(CART_TIMEOUT);
+    let cart = match shop.cart.get(request).await {
+        Ok(cart) => {
+            nodes.push(("cart", served_by::node(&cart)));
+            Some(cart.into_inner().lines)
+        }
+        Err(error) => {
+            tracing::warn!(%error, "showing the home page without the cart");
+            None
+        }
+    };
+    page(&HomePage { products: catalog.into_inner().products, cart, key: rand::random(), nodes })
 }
 
 pub(super) async fn add(
@@ -132,9 +140,9 @@ impl HomePage {
     }
 
     /// Returns the price of the cart's contents, without shipping.
-    fn total(&self) -> String {
+    fn total(&self, lines: &[CartLine]) -> String {
         let mut total = Money::default();
-        for line in &self.lines {
+        for line in lines {
             let price = self.product_of(line).and_then(|product| product.price.as_ref());
             total.minor_units += price.map_or(0, |price| price.minor_units) * i64::from(line.quantity);
         }

@@ -9,6 +9,10 @@ use shop::v1::{
     orders_get_request::Selector,
     payment_server::{Payment, PaymentServer},
 };
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+};
 use tonic::{Code, Request, Response, Status};
 
 fn card() -> Option<Card> {
@@ -70,6 +74,21 @@ async fn cart_survives_a_move() {
         cluster.move_module("cart", node).await;
         assert_eq!(lines(&cart).await, [CartLine { product_id: "mug".into(), quantity: 2 }]);
     }
+}
+
+#[tokio::test]
+async fn home_page_lists_the_products_while_the_cart_is_unavailable() {
+    let cluster = nodes(1).start(shop::app).await;
+    cluster.store().fail();
+    let page = until("the cart to pause", async || {
+        let mut connection = TcpStream::connect(cluster.node("n1").ingress_address()).await.unwrap();
+        connection.write_all(b"GET / HTTP/1.1\r\nHost: shop\r\nConnection: close\r\n\r\n").await.unwrap();
+        let mut response = String::new();
+        connection.read_to_string(&mut response).await.unwrap();
+        if response.contains("Your cart is empty") { Err("the cart is available".to_owned()) } else { Ok(response) }
+    });
+    let page = page.await;
+    assert!(page.contains("Enamel Mug") && page.contains("temporarily unavailable"), "{page}");
 }
 
 #[tokio::test]
