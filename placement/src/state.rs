@@ -481,7 +481,8 @@ impl State {
 
     /// Returns the current incarnation of every node that has not left.
     pub fn incarnations(&self) -> impl Iterator<Item = Incarnation> {
-        self.nodes.keys().filter_map(|node| self.incarnation(node))
+        let members = self.nodes.iter().filter(|(_, record)| !record.left);
+        members.map(|(node, record)| Incarnation { node: node.clone(), generation: record.generation })
     }
 
     /// Applies the log entry at `index`.

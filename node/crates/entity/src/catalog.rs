@@ -163,16 +163,16 @@ impl StoreAdmin for StoreCatalog {
         Ok(page)
     }
 
-    fn browser(&self) -> Result<Option<&dyn DataBrowser>, BoxError> {
-        Ok(self.browser.as_ref().map(|browser| browser as &dyn DataBrowser))
+    fn browser(&self) -> Option<&dyn DataBrowser> {
+        self.browser.as_ref().map(|browser| browser as &dyn DataBrowser)
     }
 
     fn has_delete_hook(&self) -> bool {
         self.browser.as_ref().is_some_and(|ModelBrowser(model)| model.has_delete_hook())
     }
 
-    fn prefixes(&self, scope: PrefixScope, clock: ClusterClock) -> Result<Box<dyn PrefixAdmin>, BoxError> {
-        Ok(Box::new(StorePrefixes::new(&self.store, scope, clock)))
+    fn prefixes(&self, scope: PrefixScope, clock: ClusterClock) -> Box<dyn PrefixAdmin> {
+        Box::new(StorePrefixes::new(&self.store, scope, clock))
     }
 
     async fn deliveries(&self, selection: &DeliverySelector, limit: usize) -> Result<DeliveriesResponse, BoxError> {

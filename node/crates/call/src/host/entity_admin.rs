@@ -35,12 +35,12 @@ pub trait StoreAdmin: fmt::Debug + Send + Sync {
     ) -> Result<admin::DeliveriesResponse, BoxError>;
 
     /// Returns access to the module's indexes and collections, or `None` if it has no entities.
-    fn browser(&self) -> Result<Option<&dyn DataBrowser>, BoxError>;
+    fn browser(&self) -> Option<&dyn DataBrowser>;
 
     fn has_delete_hook(&self) -> bool;
 
     /// Returns access to the deleted prefixes of some or all modules.
-    fn prefixes(&self, scope: PrefixScope, clock: ClusterClock) -> Result<Box<dyn PrefixAdmin>, BoxError>;
+    fn prefixes(&self, scope: PrefixScope, clock: ClusterClock) -> Box<dyn PrefixAdmin>;
 }
 
 /// The modules that a deletion applies to.

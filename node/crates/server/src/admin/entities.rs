@@ -74,8 +74,7 @@ impl AdminService {
     pub(super) fn browser(&self, operator: &Operator, name: &str) -> Result<&dyn DataBrowser, AdminError> {
         let state = self.state();
         let module = self.stored_module(operator, &state, name)?;
-        let browser = self.catalog(name)?.browser();
-        browser.map_err(|error| AdminError::Store(error.to_string()))?.ok_or(AdminError::NotDurable(module))
+        self.catalog(name)?.browser().ok_or(AdminError::NotDurable(module))
     }
 
     pub(super) async fn read_entities(

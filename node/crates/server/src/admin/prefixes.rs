@@ -64,8 +64,7 @@ impl AdminService {
             scope.add(module, self.node_info.catalog(module).is_some_and(|catalog| catalog.has_delete_hook()));
         }
         let clock = self.view.log.clock().clone();
-        let prefixes = catalog.ok_or(AdminError::NoStore)?.prefixes(scope, clock);
-        prefixes.map_err(|error| AdminError::Store(error.to_string()))
+        Ok(catalog.ok_or(AdminError::NoStore)?.prefixes(scope, clock))
     }
 
     pub(super) async fn start_deletion(
