@@ -7,9 +7,8 @@ use crate::cli::Shop;
 const CHARGE: &str = r#"{"idempotencyKey": "KEY", "amount": {"currencyCode": "EUR", "minorUnits": 5},
     "cardToken": "tok_valid_1111"}"#;
 
-/// The file contains an entity with a reminder and a collection.
 #[tokio::test]
-async fn export_of_0_2_is_imported() {
+async fn reminders_and_collections_survive_an_import() {
     fn records(text: &str) -> Vec<serde_json::Value> {
         let mut records = Vec::new();
         for line in text.lines() {
@@ -24,14 +23,14 @@ async fn export_of_0_2_is_imported() {
     cli.run(&["status", "--check", "--wait", "1m"]).await.ok();
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("auctions.jsonl");
-    let old = include_str!("entities/auctions-0.2.0.jsonl");
-    std::fs::write(&path, old).unwrap();
+    let original = include_str!("entities/auctions.jsonl");
+    std::fs::write(&path, original).unwrap();
 
     let file = path.to_str().unwrap();
     cli.run(&["entity", "import", "auctions", file]).await.ok();
     std::fs::remove_file(&path).unwrap();
     cli.run(&["entity", "export", "auctions", file]).await.ok();
-    assert_eq!(records(&std::fs::read_to_string(&path).unwrap()), records(old));
+    assert_eq!(records(&std::fs::read_to_string(&path).unwrap()), records(original));
 }
 
 #[tokio::test]

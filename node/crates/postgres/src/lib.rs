@@ -45,7 +45,6 @@ use outpost_store::{
         ALLOCATE_BLOCK, Columns, EntityLookup, LookupResult, Statement, StatementKind, StoreEngine, StoreError,
         StoreValue,
     },
-    migrations,
     pacing::Pace,
     placement_log::LogScript,
     range_read::{RangePage, RangeRead},
@@ -210,19 +209,13 @@ impl StoreEngine for PostgresEngine {
     async fn schema_version(&self) -> Result<i64, StoreError> {
         let read = self.activations.run(async |client| {
             match client.query_typed_opt(&self.qualify("SELECT schema_version FROM outpost_store"), &[]).await {
-                Ok(Some(row)) => row.try_get(0).map(Some),
-                Ok(None) => Ok(Some(0)),
-                Err(error)
-                    if matches!(error.code(), Some(&SqlState::UNDEFINED_TABLE | &SqlState::UNDEFINED_COLUMN)) =>
-                {
-                    let query = format!("SELECT {}", migrations::is_obsolete(&self.schema));
-                    let is_obsolete: bool = client.query_typed_one(&query, &[]).await?.try_get(0)?;
-                    Ok(if is_obsolete { None } else { Some(0) })
-                }
+                Ok(Some(row)) => row.try_get(0),
+                Ok(None) => Ok(0),
+                Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(0),
                 Err(error) => Err(error),
             }
         });
-        read.await?.ok_or(StoreError::Obsolete)
+        read.await
     }
 
     async fn migrate(&self, script: String) -> Result<(), StoreError> {

@@ -366,8 +366,7 @@ impl StoreEngine for SqliteEngine {
     }
 
     async fn schema_version(&self) -> Result<i64, StoreError> {
-        let version = self.transact(&self.loads, TransactionBehavior::Deferred, |sql, _| schema_version(sql));
-        version.await?.ok_or(StoreError::Obsolete)
+        self.transact(&self.loads, TransactionBehavior::Deferred, |sql, _| schema_version(sql)).await
     }
 
     async fn migrate(&self, script: String) -> Result<(), StoreError> {
@@ -452,21 +451,16 @@ impl StoreEngine for SqliteEngine {
     }
 }
 
-/// Returns `None` if the database was created by Outpost 0.2.
-fn schema_version(sql: &Connection) -> rusqlite::Result<Option<i64>> {
+fn schema_version(sql: &Connection) -> rusqlite::Result<i64> {
     // `Connection::table_exists` consults the connection's cached schema, and would miss another node's migration.
     if !sql.prepare("SELECT 1 FROM sqlite_schema WHERE name = 'outpost_store'")?.exists(())? {
-        return Ok(Some(0));
-    }
-    if !sql.prepare("SELECT 1 FROM pragma_table_info('outpost_store') WHERE name = 'schema_version'")?.exists(())? {
-        return Ok(None);
+        return Ok(0);
     }
     sql.query_one("SELECT schema_version FROM outpost_store", (), |row| row.get(0))
 }
 
 fn identity(sql: &Connection, instance: &str) -> rusqlite::Result<StoreIdentity> {
-    // Naming `schema_version` keeps a node from registering in a database of Outpost 0.2, which has the same tables.
-    let id = sql.query_one("SELECT id, schema_version FROM outpost_store", (), |row| row.get(0))?;
+    let id = sql.query_one("SELECT id FROM outpost_store", (), |row| row.get(0))?;
     Ok(StoreIdentity { id, instance: instance.to_owned() })
 }
 

@@ -6,8 +6,8 @@ use crate::SqliteEngine;
 use futures_util::future::join_all;
 use tempfile::TempDir;
 
+use outpost_store::migrations::*;
 use outpost_store::{database::StoreDatabase, database::StoreLocation};
-use outpost_store::{engine::*, migrations::*};
 
 const CREATE: &str = "CREATE TABLE steps (number INTEGER); INSERT INTO steps VALUES (1);";
 const SECOND: &str = "INSERT INTO steps VALUES (2);";
@@ -70,15 +70,4 @@ async fn failing_migration_changes_nothing() {
     let error = database.migrate(&failing).await.unwrap_err().to_string();
     assert!(error.contains("failed to migrate the schema") && error.contains("no such table: missing"), "{error}");
     assert_eq!(applied(&database).await, (1, vec![1]));
-}
-
-/// A node that could not connect at startup, or whose database was restored, registers without identifying it first.
-#[tokio::test]
-async fn node_does_not_register_in_a_database_of_0_2() {
-    let dir = tempfile::tempdir().unwrap();
-    let database = open(&dir);
-    database.migrate(MIGRATIONS).await.unwrap();
-    database.engine.migrate("ALTER TABLE outpost_store RENAME schema_version TO format".to_owned()).await.unwrap();
-    assert_eq!(database.register("n1").await.unwrap_err(), StoreError::Obsolete);
-    assert!(database.query("SELECT writer FROM outpost_positions", Vec::new()).await.unwrap().is_empty());
 }

@@ -35,14 +35,6 @@ pub enum StoreError {
     /// The shard's fence belongs to a different owner.
     #[error("write rejected because the shard has been fenced by another owner")]
     Fenced,
-    /// The request had no effect because the database has a schema that cannot be migrated.
-    #[error(
-        "the database was created by Outpost 0.2, whose schema this version cannot read, and has not been changed. \
-         Start the old release of the application, and run `outpost entity export MODULE FILE` for each durable \
-         module. Then start this release with an empty database, and run `outpost entity import \
-         MODULE FILE`. See \"Upgrading from 0.2\" in docs/store.md"
-    )]
-    Obsolete,
 }
 
 impl StoreError {
@@ -190,8 +182,6 @@ pub trait StoreEngine: fmt::Debug + Send + Sync {
     }
 
     /// Returns the number of migrations that have been applied, which is 0 for an empty database.
-    ///
-    /// Fails with [`StoreError::Obsolete`] if the database was created by Outpost 0.2.
     async fn schema_version(&self) -> Result<i64, StoreError>;
 
     /// Executes a migration script, whose names must already be qualified.

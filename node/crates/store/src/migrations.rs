@@ -9,14 +9,12 @@
 //! - To change what a function does, create another one whose name ends in the number of the new migration.
 //! - Don't take locks that block reads or writes of an existing table.
 //!
-//! The version is stored in `outpost_store.schema_version`. Outpost 0.2 counted its own migrations in a column called
-//! `format`, so its databases have no version that could be mistaken for one of ours.
+//! The version is stored in `outpost_store.schema_version`.
 
 use outpost_core::config::SchemaName;
 
 use crate::{
     dialect::{CREATE_FENCE_TABLE, Dialect},
-    engine::StoreError,
     schema::qualify,
 };
 
@@ -62,11 +60,7 @@ pub fn sqlite_script(migrations: &[Migration], from: i64) -> String {
 #[must_use]
 pub fn postgres_script(migrations: &[Migration], schema: &SchemaName) -> String {
     let mut script = String::from(include_str!("migrations/prelude-postgres.sql"));
-    script += &format!(
-        "\nDO $$ BEGIN\nIF {} THEN\nRAISE $message${}$message$;\nEND IF; END $$;\n",
-        is_obsolete(schema),
-        StoreError::Obsolete
-    );
+    script.push('\n');
     script += &format!(include_str!("migrations/schema-postgres.sql"), schema = schema);
     for (version, Migration { postgres, .. }) in (1..).zip(migrations) {
         let mut statements = format!("{postgres}\n");
@@ -85,16 +79,6 @@ pub fn postgres_script(migrations: &[Migration], schema: &SchemaName) -> String 
         );
     }
     script
-}
-
-/// Returns a PostgreSQL expression that is true if the database was created by Outpost 0.2, whose tables are in the
-/// search path.
-#[must_use]
-pub fn is_obsolete(schema: &SchemaName) -> String {
-    format!(
-        "EXISTS (SELECT FROM pg_attribute WHERE attname = 'format' \
-         AND attrelid = coalesce(to_regclass('\"{schema}\".outpost_store'), to_regclass('outpost_store')))"
-    )
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::process::Output;
 
 use outpost::{
-    ConfigSources, StartError,
+    ConfigSources,
     config::SchemaName,
     testing::{MIGRATIONS, Migration, postgres_script},
 };
@@ -16,7 +16,7 @@ use tokio_postgres::{Client, NoTls};
 
 use super::*;
 
-on_both_engines!(node_serves_on_a_newer_schema, node_refuses_a_database_of_0_2_and_changes_nothing);
+on_both_engines!(node_serves_on_a_newer_schema);
 
 const CREATE: &str = "CREATE TABLE steps (id serial, number bigint); INSERT INTO steps (number) VALUES (1);";
 const SECOND: &str = "INSERT INTO steps (number) VALUES (2);";
@@ -263,47 +263,6 @@ async fn missing_migrations_are_applied_in_order_or_not_at_all_on_postgres() {
     client.batch_execute(&future_script(&[CREATE, SECOND, THIRD])).await.unwrap();
     client.batch_execute(&future_script(&[CREATE, SECOND])).await.unwrap();
     assert_eq!(applied(&server).await, ["3|{1,2,3}"]);
-}
-
-/// Returns the schema and contents of the database.
-async fn contents(engine: &Engine) -> Vec<String> {
-    match engine {
-        Engine::Postgres(server) => vec![server.dump()],
-        Engine::Sqlite(_) => {
-            [engine.sql("SELECT sql FROM sqlite_schema").await, engine.sql("SELECT * FROM outpost_store").await]
-                .concat()
-        }
-    }
-}
-
-async fn node_refuses_a_database_of_0_2_and_changes_nothing(engine: Engine) {
-    const MARKER: &str = "CREATE TABLE outpost_store (id text NOT NULL, format bigint NOT NULL); \
-                          INSERT INTO outpost_store VALUES ('old', 9)";
-    match &engine {
-        Engine::Postgres(server) => session(server).await.batch_execute(MARKER).await.unwrap(),
-        Engine::Sqlite(_) => drop(engine.sql(MARKER).await),
-    }
-    let before = contents(&engine).await;
-
-    let plain = ConfigSources::on_free_ports().set("store.url", &engine.url());
-    let mut configurations = vec![plain.clone()];
-    if let Engine::Postgres(server) = &engine {
-        // A node that may have peers checks its secret against the cluster record first.
-        configurations.push(plain.set("cluster.secret", "c81e4b07d9a3f6520b7e8d14a6c9f350"));
-        let error = session(server).await.batch_execute(&script(&[]).await).await.unwrap_err();
-        assert!(error.as_db_error().unwrap().message().contains("created by Outpost 0.2"), "{error:?}");
-    }
-    for sources in configurations {
-        let error = post::app(&Arc::default()).start(&sources).await.expect_err("the node should not start");
-        let message = error.to_string();
-        assert!(matches!(error, StartError::Store(_)), "{message}");
-        for part in
-            ["created by Outpost 0.2", "`outpost entity export ", "an empty database", "`outpost entity import "]
-        {
-            assert!(message.contains(part), "{message}");
-        }
-    }
-    assert_eq!(contents(&engine).await, before);
 }
 
 /// Rolling back an application leaves its migrations in place.

@@ -57,8 +57,6 @@ pub enum OpenError {
          (`store.password_file`) and that the database is running"
     )]
     Unreachable { location: String, error: StoreError },
-    #[error("{location}: {}", StoreError::Obsolete)]
-    Obsolete { location: String },
     #[error(
         "the store at {location} belongs to a cluster with a different `cluster.secret` (secret ID {stored}, but this \
          node has {own}); use that cluster's secret, or another database or `store.schema`. If the secret is lost or the \
@@ -102,7 +100,6 @@ impl LogOptions {
         loop {
             let error = match request().await {
                 Ok(response) => return Ok(response),
-                Err(StoreError::Obsolete) => return Err(OpenError::Obsolete { location }),
                 Err(error) => error,
             };
             if matches!(error, StoreError::Rejected(_)) || Instant::now() >= deadline {
