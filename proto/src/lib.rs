@@ -12,6 +12,7 @@
 pub mod audit;
 #[cfg(feature = "grpc")]
 pub mod codec;
+#[cfg(feature = "grpc")]
 pub mod codes;
 pub mod compat;
 pub mod delivery;
