@@ -202,7 +202,8 @@ fn environment() -> Vec<(String, String)> {
     let mut variables: Vec<_> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
         .filter(|(name, _)| {
-            name.starts_with("OUTPOST_") || name.starts_with("OTEL_") || platform::VARIABLES.contains(&&**name)
+            ["OUTPOST_", "OTEL_", "PG"].iter().any(|prefix| name.starts_with(prefix))
+                || platform::VARIABLES.contains(&&**name)
         })
         .collect();
     variables.sort();

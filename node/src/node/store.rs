@@ -58,7 +58,7 @@ impl StorageBackends {
             )));
         }
         let (location, file) =
-            store_url::locate(url, settings).map_err(|error| StartError::Store(error.to_string()))?;
+            store_url::locate(url, configuration).map_err(|error| StartError::Store(error.to_string()))?;
         let name_lock = file.map(|file| lock_name(&file, &settings.node.name)).transpose()?;
         let timeout = settings.store.timeout.get();
         let database = Arc::new(StoreDatabase::new(location, timeout, Arc::clone(&app.store_faults)));

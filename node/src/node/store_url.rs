@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::{io, path::PathBuf};
 
-use outpost_core::config::Settings;
+use outpost_core::config::Configuration;
 use outpost_store::database::StoreLocation;
 
 /// The URL of a database that is private to the process.
@@ -32,7 +32,10 @@ pub(super) enum LocationError {
 }
 
 /// Selects the engine for `url`. Also returns the absolute path of the database, if it is a file.
-pub(super) fn locate(url: &str, settings: &Settings) -> Result<(StoreLocation, Option<PathBuf>), LocationError> {
+pub(super) fn locate(
+    url: &str,
+    configuration: &Configuration,
+) -> Result<(StoreLocation, Option<PathBuf>), LocationError> {
     match url.split_once(':') {
         #[cfg(outpost_simulation)]
         _ if url == outpost_sqlite::simulated::STORE => {
@@ -47,7 +50,7 @@ pub(super) fn locate(url: &str, settings: &Settings) -> Result<(StoreLocation, O
             let file = std::path::absolute(path)?;
             Ok((sqlite(Some(file.clone()))?, Some(file)))
         }
-        Some(("postgres" | "postgresql", _)) => Ok((postgres(settings)?, None)),
+        Some(("postgres" | "postgresql", _)) => Ok((postgres(configuration)?, None)),
         _ => Err(LocationError::UnknownScheme),
     }
 }
@@ -64,9 +67,9 @@ fn sqlite(_: Option<PathBuf>) -> Result<StoreLocation, LocationError> {
 }
 
 #[cfg(feature = "postgres")]
-fn postgres(settings: &Settings) -> Result<StoreLocation, LocationError> {
-    let store = &settings.store;
-    let server = outpost_postgres::PgServer::new(store)?;
+fn postgres(configuration: &Configuration) -> Result<StoreLocation, LocationError> {
+    let store = &configuration.settings.store;
+    let server = outpost_postgres::PgServer::new(store, &configuration.postgres)?;
     Ok(StoreLocation {
         display_url: server.display_url(),
         engine: Arc::new(outpost_postgres::PostgresEngine::new(server, store.schema.clone(), store.timeout.get())),
@@ -74,6 +77,6 @@ fn postgres(settings: &Settings) -> Result<StoreLocation, LocationError> {
 }
 
 #[cfg(not(feature = "postgres"))]
-fn postgres(_: &Settings) -> Result<StoreLocation, LocationError> {
+fn postgres(_: &Configuration) -> Result<StoreLocation, LocationError> {
     Err(LocationError::PostgresDisabled)
 }

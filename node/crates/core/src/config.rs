@@ -704,6 +704,8 @@ pub struct Configuration {
     pub entries: Vec<Setting>,
     /// The `OTEL_*` environment variables, except for `*_HEADERS`, which may contain secrets.
     pub otel: BTreeMap<String, String>,
+    /// The `PG*` environment variables.
+    pub postgres: BTreeMap<String, Secret>,
 }
 
 /// The effective value of a setting, as printed by `APP config`.
@@ -796,7 +798,9 @@ impl Configuration {
                 let otel = sources.environment.iter().filter(|(name, value)| {
                     name.starts_with("OTEL_") && !name.ends_with("_HEADERS") && !value.is_empty()
                 });
-                Ok(Self { otel: otel.cloned().collect(), settings, modules, resources, entries })
+                let postgres = sources.environment.iter().filter(|(name, _)| name.starts_with("PG"));
+                let postgres = postgres.map(|(name, value)| (name.clone(), Secret::new(value))).collect();
+                Ok(Self { otel: otel.cloned().collect(), postgres, settings, modules, resources, entries })
             }
             _ => Err(errors),
         }

@@ -344,7 +344,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn large_cluster_shares_idle_searches_but_not_urgent_ones() {
         let settings = StoreSettings { url: Secret::new("postgres://localhost/outpost"), ..StoreSettings::default() };
-        let primary = Primary::new(PgServer::new(&settings).unwrap(), Duration::from_secs(1));
+        let primary = Primary::new(PgServer::new(&settings, &Default::default()).unwrap(), Duration::from_secs(1));
         for (nodes, expected_rounds) in [(IDLE_SEARCHERS, 1000..1001), (10 * IDLE_SEARCHERS, 7000..13_000)] {
             primary.set_cluster_size(nodes);
             let started_at = Instant::now();

@@ -4,10 +4,10 @@ mod options;
 mod tls;
 mod url;
 
-use std::{error::Error as _, io, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, error::Error as _, io, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use outpost_core::{
-    config::StoreSettings,
+    config::{Secret, StoreSettings},
     machine::{disk, net::lookup_host},
 };
 use outpost_proto::text::with_causes;
@@ -58,7 +58,10 @@ pub(crate) enum PgConnectError {
     // The message from rustls includes the current time, so every attempt would be reported as a new error.
     #[error("the server's certificate has expired or is not valid yet")]
     OutsideValidity,
-    #[error("the server does not support TLS; to connect without TLS, use `sslmode=disable` in `store.url`")]
+    #[error(
+        "the server does not support TLS; to connect without TLS, use `sslmode=disable` in `store.url`, or set \
+         `PGSSLMODE=disable`"
+    )]
     TlsUnsupported,
     #[error("{}; note that `sslnegotiation=direct` requires PostgreSQL 17 or later", with_causes(.0))]
     DirectHandshake(tokio_postgres::Error),
@@ -86,9 +89,9 @@ pub(crate) enum PgAddress {
 }
 
 impl PgServer {
-    /// Parses a libpq connection URL.
-    pub fn new(settings: &StoreSettings) -> Result<Self, UrlError> {
-        let url = Arc::new(PgUrl::parse(settings.url.expose(), settings.ca_file.clone())?);
+    /// Parses a libpq connection URL. The `PG*` variables in `environment` provide the options that it omits.
+    pub fn new(settings: &StoreSettings, environment: &BTreeMap<String, Secret>) -> Result<Self, UrlError> {
+        let url = Arc::new(PgUrl::parse(settings.url.expose(), settings.ca_file.clone(), environment)?);
         if !url.ignored.is_empty() {
             tracing::warn!(options = url.ignored.join(", "), "ignoring unknown connection options in `store.url`");
         }

@@ -39,7 +39,8 @@ const RESERVED_VARIABLES: [&str; 5] = ["CONFIG", "NODE", "CONTEXT", "CONTEXTS", 
 pub struct ConfigSources {
     /// Path to a TOML configuration file.
     pub file: Option<PathBuf>,
-    /// Environment variables as `(name, value)` pairs. Only `OUTPOST_*`, `OTEL_*`, `DATABASE_URL` and `PORT` are used.
+    /// Environment variables as `(name, value)` pairs. Only `OUTPOST_*`, `OTEL_*`, `PG*`, `DATABASE_URL` and `PORT`
+    /// are used.
     pub environment: Vec<(String, String)>,
     /// Command-line overrides as `(flag, key, value)`, where `flag` is the spelling to use in error messages, such as
     /// `--listen`.

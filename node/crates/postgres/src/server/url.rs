@@ -7,8 +7,9 @@
 //! If a password contains a delimiter that is not percent-encoded, the rest of it looks like a host, a database or an
 //! option. Errors therefore only quote text that cannot be part of a password.
 
-use std::{fmt, net::IpAddr, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, fmt, net::IpAddr, path::PathBuf, time::Duration};
 
+use outpost_core::config::Secret;
 use percent_encoding::percent_decode_str;
 use tokio_postgres::{
     Config,
@@ -19,6 +20,22 @@ use super::{
     options::{DEFAULT_PORT, OptionError, PgOptions, is_sensitive},
     tls::{ClientCertificate, TlsMode, TlsSettings},
 };
+
+/// The environment variables that sqlx reads, and the options for which they provide defaults.
+const VARIABLES: [(&str, &str); 12] = [
+    ("PGHOST", "host"),
+    ("PGHOSTADDR", "hostaddr"),
+    ("PGPORT", "port"),
+    ("PGUSER", "user"),
+    ("PGPASSWORD", "password"),
+    ("PGDATABASE", "dbname"),
+    ("PGSSLMODE", "sslmode"),
+    ("PGSSLROOTCERT", "sslrootcert"),
+    ("PGSSLCERT", "sslcert"),
+    ("PGSSLKEY", "sslkey"),
+    ("PGAPPNAME", "application_name"),
+    ("PGOPTIONS", "options"),
+];
 
 /// Error returned when a PostgreSQL URL is invalid. The messages never include the password.
 #[derive(Debug, thiserror::Error)]
@@ -51,6 +68,8 @@ pub enum UrlError {
     UnknownOption(String),
     #[error("invalid value `{value}` for connection option `{option}`; expected {expected}")]
     InvalidValue { option: String, value: String, expected: String },
+    #[error("invalid value for environment variable `{name}`; expected {expected}")]
+    InvalidVariable { name: &'static str, expected: String },
     #[error("cannot apply connection option `{option}`: {reason}")]
     UnsupportedOption { option: String, reason: &'static str },
     #[error("`{option}` requires {required}")]
@@ -87,15 +106,20 @@ pub(super) enum PgHost {
 }
 
 impl PgUrl {
-    /// Parses a URL. `ca_file` is the default for its `sslrootcert` option.
-    pub(super) fn parse(url: &str, ca_file: Option<PathBuf>) -> Result<Self, UrlError> {
+    /// Parses a URL. `ca_file` is the default for its `sslrootcert` option, and takes precedence over `environment`.
+    pub(super) fn parse(
+        url: &str,
+        ca_file: Option<PathBuf>,
+        environment: &BTreeMap<String, Secret>,
+    ) -> Result<Self, UrlError> {
         let rest = url.strip_prefix("postgres://").or(url.strip_prefix("postgresql://")).ok_or(UrlError::Syntax)?;
         let mut options = PgOptions::new();
+        apply_environment(environment, &mut options)?;
+        options.tls.root = ca_file.or(options.tls.root);
         let rest = parse_credentials(rest, &mut options)?;
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
         parse_location(location, &mut options)?;
         parse_query(query, &mut options)?;
-        options.tls.root = options.tls.root.or(ca_file);
 
         let hosts = hosts(&options)?;
         let tls = tls_settings(&options, &hosts)?;
@@ -135,6 +159,21 @@ impl fmt::Display for PgHost {
     }
 }
 
+fn apply_environment(environment: &BTreeMap<String, Secret>, options: &mut PgOptions) -> Result<(), UrlError> {
+    for (name, option) in VARIABLES {
+        let Some(value) = environment.get(name).map(Secret::expose).filter(|value| !value.is_empty()) else { continue };
+        match options.set(option, value) {
+            Ok(()) => {}
+            Err(OptionError::Expected(expected)) => return Err(UrlError::InvalidVariable { name, expected }),
+            Err(OptionError::Unsupported(reason)) => {
+                return Err(UrlError::UnsupportedOption { option: option.to_owned(), reason });
+            }
+            Err(OptionError::Unknown) => return Err(UrlError::UnknownOption(option.to_owned())),
+        }
+    }
+    Ok(())
+}
+
 /// Applies the leading `USER:PASSWORD@`, if any, and returns the text that follows it.
 fn parse_credentials<'a>(text: &'a str, options: &mut PgOptions) -> Result<&'a str, UrlError> {
     let Some((credentials, rest)) = text.split_once('@') else { return Ok(text) };
@@ -167,8 +206,11 @@ fn parse_location(location: &str, options: &mut PgOptions) -> Result<(), UrlErro
         hosts.push(decode(host)?);
         ports.push(decode(port)?);
     }
-    options.set("host", &hosts.join(",")).map_err(|_| UrlError::InvalidHost)?;
-    options.set("port", &ports.join(",")).map_err(|_| UrlError::InvalidHost)?;
+    for (option, list) in [("host", hosts.join(",")), ("port", ports.join(","))] {
+        if !list.is_empty() {
+            options.set(option, &list).map_err(|_| UrlError::InvalidHost)?;
+        }
+    }
     options.set("dbname", &decode(database)?).map_err(|_| UrlError::Syntax)
 }
 

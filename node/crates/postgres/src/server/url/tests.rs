@@ -4,12 +4,31 @@ use super::*;
 
 #[track_caller]
 fn parse(url: &str) -> PgUrl {
-    PgUrl::parse(url, None).unwrap_or_else(|error| panic!("{url}: {error}"))
+    PgUrl::parse(url, None, &BTreeMap::new()).unwrap_or_else(|error| panic!("{url}: {error}"))
 }
 
 #[track_caller]
 fn error(url: &str) -> String {
-    PgUrl::parse(url, None).expect_err(url).to_string()
+    PgUrl::parse(url, None, &BTreeMap::new()).expect_err(url).to_string()
+}
+
+#[test]
+fn environment_provides_what_the_url_omits() {
+    let variables =
+        [("PGHOST", "env"), ("PGPORT", "1"), ("PGPASSWORD", "sesame"), ("PGSSLMODE", "disable"), ("PGDATABASE", "")];
+    let mut environment = BTreeMap::from(variables.map(|(name, value)| (name.to_owned(), Secret::new(value))));
+
+    let url = PgUrl::parse("postgres://shop@/shop", None, &environment).unwrap();
+    assert_eq!(url.to_string(), "postgres://env:1/shop");
+    assert_eq!((url.config.get_password(), url.tls.mode), (Some(&b"sesame"[..]), TlsMode::Disable));
+
+    let url = PgUrl::parse("postgres://shop:own@db:2/shop?sslmode=require", None, &environment).unwrap();
+    assert_eq!(url.to_string(), "postgres://db:2/shop");
+    assert_eq!((url.config.get_password(), url.tls.mode), (Some(&b"own"[..]), TlsMode::Require));
+
+    environment.insert("PGPORT".to_owned(), Secret::new("http"));
+    let error = PgUrl::parse("postgres://db", None, &environment).unwrap_err().to_string();
+    assert!(error.contains("environment variable `PGPORT`"), "{error}");
 }
 
 #[test]
