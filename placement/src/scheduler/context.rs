@@ -323,12 +323,16 @@ impl<'a> SchedulingContext<'a> {
     pub(crate) fn may_recover(&self, module: &ModuleName, node: &NodeId) -> bool {
         let Some(info) = self.info.nodes.get(node) else { return false };
         let incarnation = Incarnation { node: node.clone(), generation: info.generation };
-        // Replicas need no lease, so a node that is cut off keeps serving its own clients (INV-33).
-        let is_everywhere = self.rules.get(module).and_then(|rules| rules.kind.replicas()) == Some(ReplicaCount::Every);
-        let keeps_running = is_everywhere && self.info.reports.running_without_lease.contains(node);
         info.condition == NodeCondition::Unresponsive
-            && (keeps_running || !self.info.has_ended(&incarnation))
+            && (self.serves_without_lease(module, node) || !self.info.has_ended(&incarnation))
             && self.violated_rule(module, node, info).is_none()
+    }
+
+    /// Returns `true` if a node that has been cut off can keep serving its own clients with a replica (INV-33).
+    pub(crate) fn serves_without_lease(&self, module: &ModuleName, node: &NodeId) -> bool {
+        let is_replicated =
+            self.rules.get(module).is_some_and(|rules| matches!(rules.kind, HostingKind::Replicated(_)));
+        is_replicated && self.info.reports.running_without_lease.contains(node)
     }
 
     /// Returns `true` if the target of an in-progress move is still valid.

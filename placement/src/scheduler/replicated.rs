@@ -83,7 +83,24 @@ fn hosts<'a>(
         .filter(|node| targets.conflicts(context, module, node).next().is_none())
         .collect();
     let ReplicaCount::Exactly(count) = count else { return candidates.into_iter().collect() };
+    // Most callers can't reach a replica on a node that is cut off, so it doesn't count.
+    let (cut_off, reachable): (Vec<_>, Vec<_>) =
+        candidates.into_iter().partition(|node| context.serves_without_lease(module, node));
+    let mut chosen = choose(context, targets, module, reachable, count);
+    chosen.extend(cut_off);
+    chosen
+}
 
+/// Returns the best `count` of the candidates.
+fn choose<'a>(
+    context: &SchedulingContext<'a>,
+    targets: &Targets<'a>,
+    module: &'a ModuleName,
+    candidates: Vec<&'a NodeId>,
+    count: u16,
+) -> BTreeSet<&'a NodeId> {
+    let hosts = context.present(module);
+    let present = |node: &NodeId| hosts.contains(node);
     // Exclusive modules have already been placed, so prefer the nodes of those that have an affinity to this module.
     let wanting = context.affinity_dependents(module).filter(|other| context.exclusive(other));
     let wanted: BTreeSet<&NodeId> = wanting.flat_map(|other| targets.of(other)).collect();

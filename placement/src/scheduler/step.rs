@@ -357,7 +357,10 @@ impl StepPlanner<'_, '_> {
             }
             Some(Hosting::External { .. }) => self.set_hosts(kind, wanted.clone(), "moving back into the cluster"),
         }
-        self.report_shortage(count, &wanted);
+        // A node that has been cut off is reported once, rather than for each of its replicas.
+        let reachable =
+            wanted.into_iter().filter(|node| !self.context.serves_without_lease(self.module, node)).collect();
+        self.report_shortage(count, &reachable);
     }
 
     fn set_hosts(&mut self, kind: HostingKind, hosts: BTreeSet<NodeId>, reason: impl Into<String>) {
@@ -378,7 +381,8 @@ impl StepPlanner<'_, '_> {
     /// New hosts are added first, and surplus hosts are only removed once the new ones are serving.
     fn rehost(&mut self, kind: HostingKind, hosts: &BTreeSet<NodeId>, wanted: &BTreeSet<NodeId>) {
         let info = self.context.info;
-        let remaining: BTreeSet<NodeId> = hosts.iter().filter(|node| !self.is_gone(node)).cloned().collect();
+        let remaining: BTreeSet<NodeId> =
+            hosts.iter().filter(|node| wanted.contains(*node) || !self.is_gone(node)).cloned().collect();
         let names = |nodes: Vec<&NodeId>| nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(", ");
         let lost: Vec<&NodeId> = hosts.difference(&remaining).collect();
         let added: Vec<&NodeId> = wanted.difference(hosts).collect();

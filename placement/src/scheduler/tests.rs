@@ -565,6 +565,25 @@ fn unresponsive_replica_is_replaced_after_lease_expires() {
     assert_eq!(world.plan().changes[0].reason, "replacing node-1 with node-3");
 }
 
+/// INV-33.
+#[test]
+fn node_that_is_cut_off_keeps_its_replica_in_addition_to_the_others() {
+    let mut world = SchedulerWorld::new(&[], &[]);
+    replicated(&mut world, "cart", ReplicaCount::Exactly(1));
+    world.join("node-1", &[]);
+    world.settle();
+    world.join("node-2", &[]);
+    world.set_condition("node-1", NodeCondition::Unresponsive);
+    world.end("node-1");
+    world.reports.running_without_lease.insert(node("node-1"));
+    assert_eq!(world.changes(), ["cart: replicate on node-1, node-2"]);
+    world.settle();
+    assert_eq!(world.unplaced("cart"), [""; 0]);
+
+    world.reports.running_without_lease.clear();
+    assert_eq!(world.changes(), ["cart: replicate on node-2"]);
+}
+
 #[test]
 fn replicas_on_every_node_track_membership() {
     let mut world = SchedulerWorld::new(&[], &[]);
