@@ -28,6 +28,7 @@ use outpost_module::{ACTIVATION, FACTORY};
 use outpost_placement::{Notice, Proposal};
 use outpost_proto::{id::ModuleName, text::names};
 use outpost_server::{ClusterHandle, NodeInfo, NodePhase};
+use outpost_store::node_store::NodeStore;
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
@@ -84,6 +85,8 @@ pub(super) struct Monitor {
     pub(super) workers: Threads,
     pub(super) lag: Arc<SchedulerLag>,
     pub(super) lease: Arc<LeaseExpiry>,
+    pub(super) store: Option<Arc<NodeStore>>,
+    pub(super) lease_duration: Duration,
     pub(super) standby: Arc<Standby>,
     pub(super) settings: SupervisionSettings,
     /// Evacuates the node when a module is stuck. If `None`, stuck modules are only reported.
@@ -107,6 +110,7 @@ impl Monitor {
         let mut rejections: Vec<RejectionTrackers> =
             self.info.supervisors().map(|_| RejectionTrackers::default()).collect();
         let started = Instant::now();
+        let mut store_failing_since = None;
         let mut sample = 0;
         let mut publish_at = 0;
         loop {
@@ -150,11 +154,20 @@ impl Monitor {
                 let health = lease.sample(started.elapsed(), self.lease.valid_term());
                 self.membership.set_lease(explain(health, &self.view.log.leadership().borrow()));
                 self.report_poison_calls(&mut suspects);
-                self.publish(&mut have_run, &suspects, &mut rejections, started.elapsed());
+                store_failing_since = self.can_only_renew().then(|| store_failing_since.unwrap_or_else(Instant::now));
+                let lacks_store = store_failing_since.is_some_and(|since| since.elapsed() >= self.lease_duration);
+                self.publish(&mut have_run, &suspects, &mut rejections, started.elapsed(), lacks_store);
                 elapsed_samples = self.wait_while_idle().await.max(1);
             }
             sample += elapsed_samples;
         }
+    }
+
+    /// Returns `true` if the node holds a lease although its other requests to the store fail.
+    ///
+    /// This happens if the database has run out of connections. The node's shards would never fail over.
+    fn can_only_renew(&self) -> bool {
+        self.lease.is_valid() && self.store.as_ref().is_some_and(|store| store.is_unreachable())
     }
 
     /// Pauses sampling until a module runs or it is time to publish again. Returns the number of sample intervals that
@@ -243,6 +256,7 @@ impl Monitor {
         suspects: &PoisonCallReports,
         rejections: &mut [RejectionTrackers],
         now: Duration,
+        lacks_store: bool,
     ) {
         let hosting = self.info.hosting();
         let mut hosted: IndexMap<&str, Vec<&ModuleName>> = IndexMap::new();
@@ -272,6 +286,12 @@ impl Monitor {
             }
             if let Some(reason) = supervisor.info.unreached.reason(Instant::now()) {
                 module_health.entry(supervisor.module().clone()).or_default().unreached = Some(reason);
+            }
+        }
+        if lacks_store {
+            for module in self.info.modules.iter().filter(|module| module.catalog.is_some()) {
+                let health = module_health.entry(module.supervisor.module().clone()).or_default();
+                health.avoid = Some("the node cannot reach the store".to_owned());
             }
         }
         let unready = is_failing(&self.view.me, &module_health, &self.view.members.borrow());

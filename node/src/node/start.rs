@@ -376,6 +376,8 @@ impl<'a> Startup<'a> {
             workers: self.runtimes.workers.clone(),
             lag: Arc::clone(&self.modules.lag),
             lease: Arc::clone(cluster.log.lease()),
+            store: self.storage.store.clone(),
+            lease_duration: settings.cluster.lease_duration.get(),
             standby: Arc::clone(&self.standby),
             settings: settings.supervision.clone(),
             evacuation: settings.cluster.abort_when_stuck.then_some(evacuation),

@@ -164,6 +164,29 @@ async fn crashed_node_does_not_keep_the_cluster_from_following_a_database_restar
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn shards_leave_a_node_that_only_has_a_connection_for_its_lease() {
+    let server = Postgres::start().await;
+    server.sql("CREATE ROLE limited LOGIN IN ROLE shop").await;
+    let limited_url = server.url().replace("shop@", "limited@");
+    let setup = nodes(1).set("store.url", &server.url()).set_on("n2", "store.url", &limited_url);
+    let (mut cluster, counters, _) = start(setup, PLAIN, DURABLE).await;
+    counters.add(add("ada", 1)).await.unwrap();
+    cluster.add("n2").await;
+    cluster.move_module("counter", "n2").await;
+
+    server.sql("ALTER ROLE limited CONNECTION LIMIT 1").await;
+    let terminate = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+                     WHERE usename = 'limited' AND query !~ 'outpost_(leases|cluster)'";
+    server.sql(terminate).await;
+    wait_serving(&cluster, "counter", |counter| counter.shards_on("n1").count() == 4).await;
+    assert_eq!(value(&counters, "ada").await, 1);
+
+    server.sql("ALTER ROLE limited CONNECTION LIMIT -1").await;
+    healthy(&cluster).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn shards_leave_a_node_that_is_cut_off_but_stay_if_all_nodes_are_on_postgres() {
     let mut server = Postgres::start().await;
     let proxy = Proxy::before(([127, 0, 0, 1], server.port).into()).await;
