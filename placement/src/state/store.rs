@@ -135,18 +135,23 @@ impl State {
         changed_at: u64,
         missing: &[NodeId],
     ) -> Result<EventDraft, Rejection> {
-        if changed_at != self.store.changed_at || self.store.recovery.is_none() {
+        let Some(recovery) = self.store.recovery.take_if(|_| changed_at == self.store.changed_at) else {
             return Err(Rejection::StoreChanged);
-        }
-        self.store.recovery = None;
-        if missing.is_empty() {
+        };
+        let text = if !missing.is_empty() {
+            format!(
+                "the last commits of {} may have been lost, because the database restarted, failed over or was \
+                 restored while they were down",
+                missing.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
+            )
+        } else if recovery.processes.is_empty() {
+            // The lost entries may have registered nodes that nobody remembers.
+            "the database failed over or was restored while all nodes were stopped, so the last commits may have been \
+             lost"
+                .to_owned()
+        } else {
             return Ok(EventDraft::new("store-recovered", "all nodes have reconnected to the database".to_owned()));
-        }
-        let text = format!(
-            "the last commits of {} may have been lost, because the database restarted, failed over or was restored \
-             while they were down",
-            missing.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
-        );
+        };
         self.record_store_loss(proposal, &text);
         Ok(EventDraft::new("store-recovered", text))
     }
@@ -291,6 +296,14 @@ mod tests {
             apply(&mut state, Command::ChangeStore { instance: "next".to_owned(), timeline: next.to_owned() }).unwrap();
             assert_eq!(state.store.is_settled(), is_settled, "{timeline:?} to {next:?}");
         }
+    }
+
+    #[test]
+    fn failover_under_a_stopped_cluster_is_reported_as_a_possible_loss() {
+        let mut state = State::default();
+        apply(&mut state, Command::ChangeStore { instance: "standby".to_owned(), timeline: "2".to_owned() }).unwrap();
+        recover(&mut state, &[]).unwrap();
+        assert_eq!(state.store_losses, 1);
     }
 
     #[test]

@@ -11,13 +11,15 @@ on_both_engines!(
     lost_change_is_not_confirmed_from_the_response_cache,
     restore_under_running_nodes_reports_the_exact_loss,
     restore_after_a_crash_reports_a_possible_loss,
-    store_that_is_moved_while_the_cluster_is_stopped_reports_no_loss,
+    restore_that_forgets_a_stopped_node_reports_a_possible_loss,
+    store_can_be_moved_while_the_cluster_is_stopped,
     node_on_a_clone_serves_no_entities_until_the_clone_is_adopted,
 );
 
 /// The tables that make up the cluster, and those that the counters use.
 const ALL_TABLES: [&str; 6] =
     ["outpost_cluster", "outpost_log", "outpost_leases", "outpost_positions", "outpost_fence", "outpost_entities"];
+const LOG_TABLES: [&str; 3] = ["outpost_cluster", "outpost_log", "outpost_leases"];
 
 impl Engine {
     /// Copies the database while it is in use.
@@ -104,7 +106,17 @@ async fn restore_after_a_crash_reports_a_possible_loss(engine: Engine) {
     assert_eq!(eventually(&cluster.handle("n1"), add("ada", 0)).await, 1);
 }
 
-async fn store_that_is_moved_while_the_cluster_is_stopped_reports_no_loss(engine: Engine) {
+/// INV-11. The only node that survives has made no changes, so it has no loss of its own to report.
+async fn restore_that_forgets_a_stopped_node_reports_a_possible_loss(engine: Engine) {
+    let (mut cluster, ..) = start(engine.mortal_nodes(1), PLAIN, DURABLE).await;
+    engine.back_up_tables(&LOG_TABLES).await;
+    cluster.add("n2").await;
+    cluster.stop("n2").await;
+    engine.restore_tables(&LOG_TABLES).await;
+    wait_for_loss(&cluster, "the commits of n2 may have been lost").await;
+}
+
+async fn store_can_be_moved_while_the_cluster_is_stopped(engine: Engine) {
     let (mut cluster, counters, _) = start(engine.nodes(1), PLAIN, DURABLE).await;
     counters.add(add("ada", 1)).await.unwrap();
     cluster.stop("n1").await;
@@ -112,7 +124,9 @@ async fn store_that_is_moved_while_the_cluster_is_stopped_reports_no_loss(engine
     let copy = engine.copy().await;
     cluster.set("store.url", &copy.url());
     cluster.restart("n1").await;
-    assert_eq!(wait_serving(&cluster, "counter", |_| true).await.state_loss, None);
+    // A dump of PostgreSQL could just as well be an old backup.
+    let state_loss = wait_serving(&cluster, "counter", |_| true).await.state_loss;
+    assert_eq!(state_loss.is_some(), matches!(engine, Engine::Postgres(_)), "{state_loss:?}");
     assert_eq!(value(&cluster.handle("n1"), "ada").await, 1);
 }
 

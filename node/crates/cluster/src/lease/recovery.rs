@@ -4,7 +4,11 @@
 //! therefore lasts for a lease, unless every node has applied the entry that began it without losing its lease. No
 //! lost entry can then have given anything to another node. A mere restart loses no entries, so the leases don't matter.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use outpost_placement::{Command, Notice, State, StateLocation, StoreLineage, StoreRecovery};
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
@@ -36,6 +40,8 @@ pub struct StoreWatcher {
     was_abandoned: bool,
     /// The splits that this node has applied, but that the log may have lost, and their numbers of shards.
     splits: BTreeMap<ModuleName, u16>,
+    /// The processes that this node has seen register, but that the log may have lost.
+    processes: BTreeSet<Incarnation>,
     /// Time at which this node learned of the latest change of the store.
     changed_at: Instant,
     /// The last instance on which this node was part of a working cluster.
@@ -52,6 +58,7 @@ impl StoreWatcher {
             log,
             members,
             splits: BTreeMap::new(),
+            processes: BTreeSet::new(),
             changed_at: Instant::now(),
             used: None,
             rival_since: None,
@@ -72,12 +79,18 @@ impl StoreWatcher {
                 self.rival_since = None;
                 self.splits.extend(previous.shards.splits().map(|(module, count)| (module.clone(), count)));
                 self.report_lost_moves(&previous, &state).await;
+                if previous.index > state.store.kept_until {
+                    for (node, record) in &*previous.nodes {
+                        self.processes.insert(Incarnation { node: node.clone(), generation: record.generation });
+                    }
+                }
             }
             let was_abandoned = std::mem::replace(&mut self.was_abandoned, state.store.abandoned.is_some());
             if !was_abandoned && let Some(reason) = &state.store.abandoned {
                 tracing::error!("stopped using the database, because {reason}");
             }
             self.repeat_lost_splits().await;
+            self.report_lost_nodes().await;
             if let Some(command) = self.next_command(&state) {
                 let _ = self.log.propose_own(command).await;
             }
@@ -155,6 +168,23 @@ impl StoreWatcher {
             .fold(self.log.0.lease_duration, Ord::max);
         (!may_be_serving || self.changed_at.elapsed() >= longest)
             .then_some(Command::RecoverStore { changed_at, missing })
+    }
+
+    /// Reports a possible loss if the log has forgotten processes that don't register again within a lease (INV-11).
+    async fn report_lost_nodes(&mut self) {
+        let state = self.log.current_state();
+        self.processes.retain(|it| state.nodes.get(&it.node).is_none_or(|record| record.generation != it.generation));
+        if self.processes.is_empty() || self.changed_at.elapsed() < self.log.0.lease_duration {
+            return;
+        }
+        let text = format!(
+            "the commits of {} may have been lost, because the database went back to a time before they started",
+            self.processes.iter().map(|process| process.node.as_str()).collect::<Vec<_>>().join(", ")
+        );
+        let command = Command::ReportStoreLoss { reporter: self.log.me().node.clone(), text };
+        if self.log.propose_own(command).await.is_ok() {
+            self.processes.clear();
+        }
     }
 
     /// Reports the in-memory modules whose state is lost because the log has forgotten that they moved (INV-11).
