@@ -1,4 +1,4 @@
-//! Tests that a starting node is not ready until it can serve everything that the other nodes serve (INV-17).
+//! Tests that a starting node is not ready until it can serve all of its modules (INV-17).
 
 use std::sync::{
     Arc,
@@ -6,9 +6,10 @@ use std::sync::{
 };
 
 use outpost::{App, BoxError, Module, testing::NoServices};
+use outpost_proto::admin::v1::Cluster;
 use outpost_testkit::{nodes, until};
 use outpost_tests::{
-    cluster::{Setup, TestCluster, exclusive_host},
+    cluster::{Setup, TestCluster},
     scrape::probe,
 };
 
@@ -73,32 +74,22 @@ async fn node_is_not_ready_until_it_can_start_a_module_that_it_does_not_host() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn nodes_get_ready_if_none_can_start_the_module() {
+async fn node_is_not_ready_even_if_no_other_can_start_the_module() {
     let is_broken = Arc::new(AtomicBool::new(true));
+    let shared = Arc::clone(&is_broken);
     // A single node fails to start if a factory fails, so leave the module out on the first node.
-    let program = move |node: &str| if node == "n1" { idle() } else { ledger(Arc::clone(&is_broken)) };
-    let cluster = probed(3).initial_nodes(1).start_each(program).await;
+    let program = move |node: &str| if node == "n1" { idle() } else { ledger(Arc::clone(&shared)) };
+    let mut cluster = probed(1).start_each(program).await;
+    for node in ["n2", "n3"] {
+        cluster.add(node).await;
+        let is_unready = |view: &Cluster| view.nodes.iter().any(|it| it.name == node && it.state == "unready");
+        cluster.wait_until("an unready node", |view| is_unready(view).then_some(()).ok_or_else(String::new)).await;
+        responds(&cluster, node, "module `ledger` has not started on this node").await;
+    }
+    is_broken.store(false, SeqCst);
     for node in ["n1", "n2", "n3"] {
         responds(&cluster, node, "ok").await;
     }
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn failover_of_a_module_does_not_excuse_a_node_that_cannot_start_it() {
-    let program = |node: &str| ledger(Arc::new(AtomicBool::new(node == "n3")));
-    let mut cluster = probed(2).initial_nodes(1).set("cluster.lease_duration", "8s").start_each(program).await;
-    cluster.move_module("ledger", "n2").await;
-    cluster.add("n3").await;
-    only_problem(&cluster, "n1", "ledger: on n3, the node is not ready").await;
-    cluster.kill("n2");
-    cluster
-        .wait_until_at("n1", "the failover", |view| match exclusive_host(view, "ledger")? {
-            (host, _) if host == "n1" => Ok(()),
-            (host, _) => Err(host),
-        })
-        .await;
-    responds(&cluster, "n3", "module `ledger` has not started on this node").await;
 }
 
 #[tokio::test]

@@ -4,9 +4,7 @@
 //! few modules, so a mistake such as a wrong password would otherwise go unnoticed until the last old node was gone. To
 //! catch this early, the node first writes to the store and runs each factory once.
 //!
-//! **Invariant:** a failed factory only blocks readiness if another running node serves its module. This ensures that
-//! nodes still become ready on a first start, after a full cluster restart, and during a rollout that fixes a broken
-//! module. The checks no longer apply once the node has been ready.
+//! The checks only apply until the node is ready for the first time.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,7 +12,7 @@ use futures_util::future::join_all;
 use outpost_call::supervision::Supervisor;
 use outpost_cluster::{LeaderContact, Members, Membership, NotReadyReason, lease::recovery::rival};
 use outpost_core::util::Backoff;
-use outpost_placement::{Hosting, HostingKind, State, peer::Peer as _, scheduler::missing_label};
+use outpost_placement::{HostingKind, State, scheduler::missing_label};
 use outpost_proto::{
     id::{Incarnation, ModuleName},
     keys::labels,
@@ -27,11 +25,8 @@ use tokio::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Grace period before a failed check stops blocking readiness, measured from the last time another node was seen to
-/// pass the check.
-///
-/// The delay gives gossip time to discover the running nodes, and allows for modules that temporarily have no owner.
-const WAIVE_AFTER: Duration = Duration::from_secs(5);
+/// Time after which a check is reported as a problem, even though its first attempt is still running.
+const REPORT_AFTER: Duration = Duration::from_secs(5);
 /// Backoff before each trial run of a factory. Modules that are placed on this node start normally during the first
 /// delay.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
@@ -45,13 +40,6 @@ pub(super) struct Readiness {
     pub(super) store: Option<Arc<NodeStore>>,
     /// Channel for asking the driver to run a factory, or `None` if `health.check_modules` is disabled.
     pub(super) driver: Option<mpsc::Sender<DriverCommand>>,
-}
-
-/// A readiness check that has not passed yet.
-struct PendingCheck {
-    reason: NotReadyReason,
-    /// Whether another node passes this check. If so, the check keeps this node from becoming ready.
-    is_blocking: bool,
 }
 
 impl Readiness {
@@ -74,20 +62,10 @@ impl Readiness {
 
     async fn wait_for_checks(&self) {
         let started = Instant::now();
-        let mut last_blocked = started;
         let mut published = None;
-        loop {
-            let pending_checks = self.pending_checks();
-            // Prefer to report a blocking check, and among those, one that has already produced an error.
-            let worst = pending_checks.into_iter().min_by_key(|it| (!it.is_blocking, it.reason.error.is_empty()));
-            let Some(PendingCheck { reason, is_blocking }) = worst else { return };
-            if is_blocking {
-                last_blocked = Instant::now();
-            } else if last_blocked.elapsed() >= WAIVE_AFTER {
-                return;
-            }
-            // Don't report a check as a problem just because its first attempt is still running.
-            let is_problem = is_blocking && (!reason.error.is_empty() || started.elapsed() >= WAIVE_AFTER);
+        // Prefer to report a check that has already produced an error.
+        while let Some(reason) = self.pending_checks().into_iter().min_by_key(|it| it.error.is_empty()) {
+            let is_problem = !reason.error.is_empty() || started.elapsed() >= REPORT_AFTER;
             let problem = is_problem.then(|| reason.clone());
             if problem != published {
                 if let Some(NotReadyReason { module, error }) = &problem {
@@ -108,17 +86,14 @@ impl Readiness {
         }
     }
 
-    fn pending_checks(&self) -> Vec<PendingCheck> {
+    /// Returns the checks that have not passed yet.
+    fn pending_checks(&self) -> Vec<NotReadyReason> {
         let state = self.view.log.current_state();
         let members = Arc::clone(&self.view.members.borrow());
         let Some(own) = state.nodes.get(&self.me.node).filter(|own| own.generation == self.me.generation) else {
             // Our own registration has not been applied locally yet.
-            return vec![PendingCheck { reason: NotReadyReason::default(), is_blocking: true }];
+            return vec![NotReadyReason::default()];
         };
-        // Without other nodes, there is nothing for this node to replace, so no check can block readiness.
-        if state.nodes.iter().all(|(node, record)| *node == self.me.node || record.left) {
-            return Vec::new();
-        }
         let mut pending_checks = Vec::new();
         let mut needs_store = false;
         for supervisor in self.info.supervisors().filter(|it| self.may_host(&state, it.module())) {
@@ -127,11 +102,12 @@ impl Readiness {
             let starts = supervisor.starts();
             if self.driver.is_some() && !starts.has_succeeded {
                 let error = starts.failure.unwrap_or_default();
-                pending_checks.push(PendingCheck {
-                    reason: NotReadyReason { module: Some(module.clone()), error },
-                    is_blocking: self.is_served_elsewhere(&state, &members, module),
-                });
+                pending_checks.push(NotReadyReason { module: Some(module.clone()), error });
             }
+        }
+        // A node without peers has nothing to replace, and has just written to the store in order to register.
+        if state.nodes.iter().all(|(node, record)| *node == self.me.node || record.left) {
+            return pending_checks;
         }
         let store = self.store.as_ref().filter(|store| needs_store && !store.has_committed());
         let store_error = store.map(|store| match &store.condition().borrow().outage {
@@ -139,8 +115,7 @@ impl Readiness {
             None => String::new(),
         });
         if let Some(error) = self.cluster_error(&state, &members).or(store_error) {
-            pending_checks
-                .insert(0, PendingCheck { reason: NotReadyReason { module: None, error }, is_blocking: true });
+            pending_checks.insert(0, NotReadyReason { module: None, error });
         }
         pending_checks
     }
@@ -153,15 +128,11 @@ impl Readiness {
         if let Some(reason) = state.store.abandoned.clone().or(rival) {
             return Some(format!("its database must not be used, because {reason}; check `store.url`"));
         }
-        match self.contact() {
+        match self.view.log.leadership().borrow().contact {
             LeaderContact::Searching => Some(String::new()),
             LeaderContact::CutOffFromMajority => Some("it cannot reach the other nodes".to_owned()),
             LeaderContact::Connected | LeaderContact::Silent | LeaderContact::CutOff => None,
         }
-    }
-
-    fn contact(&self) -> LeaderContact {
-        self.view.log.leadership().borrow().contact
     }
 
     /// Returns `true` if `module` could be placed on this node.
@@ -176,25 +147,6 @@ impl Readiness {
             && rules.pin.is_none_or(|pin| pin.node == self.me.node)
             && missing_label(&rules.require, &own.labels).is_none()
             && own.labels.get(labels::DEDICATED).is_none_or(|only| only == module.as_str())
-    }
-
-    fn is_served_elsewhere(&self, state: &State, members: &Members, module: &ModuleName) -> bool {
-        let mut parts = state.assignments.iter().filter(|(name, _)| name.module() == module.as_str());
-        parts.any(|(_, assignment)| match &assignment.hosting {
-            Hosting::Exclusive { from: Some(source), .. } => self.runs_elsewhere(members, &source.process),
-            // A crashed owner still counts, because failover takes longer than `WAIVE_AFTER`.
-            Hosting::Exclusive { owner, active, .. } => *active && owner.node != self.me.node,
-            // Without gossip, the log is the only evidence.
-            Hosting::Replicated { hosts } if self.contact() == LeaderContact::CutOff => {
-                hosts.iter().any(|host| *host != self.me.node)
-            }
-            _ => members.iter().any(|(node, member)| *node != self.me.node && member.alive && member.serves(module)),
-        })
-    }
-
-    fn runs_elsewhere(&self, members: &Members, process: &Incarnation) -> bool {
-        let member = members.get(&process.node);
-        process.node != self.me.node && member.is_some_and(|it| it.alive && it.generation == process.generation)
     }
 
     /// Runs a module's factory, retrying with exponential backoff until it succeeds.

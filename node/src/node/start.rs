@@ -34,6 +34,7 @@ use outpost_store::placement_log::LogTables;
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
+    time::Instant,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -102,7 +103,15 @@ pub(super) async fn wire(
     let deps = startup.driver_deps(&cluster, resources);
     let state_check = StateCheck::new(&deps, &workload.runnables, settings.cluster.move_timeout.get());
     let stuck = startup.supervise(&cluster, workload.notices);
-    let driver_commands = startup.run_modules(&cluster, deps, workload.runnables).await?;
+    let driver_commands = match startup.run_modules(&cluster, deps, workload.runnables).await {
+        Ok(commands) => commands,
+        Err(error) => {
+            // Otherwise, the next release would have to wait for the lease of this one.
+            cluster.log.lease().revoke();
+            cluster.leave(Instant::now()).await;
+            return Err(error);
+        }
+    };
     let ingress = startup.serve_clients(listeners.ingress, front, &served).await?;
     startup.announce(&cluster, &ingress)?;
     startup.check_readiness(&cluster, &driver_commands);

@@ -65,17 +65,18 @@ fn readiness_problem(node_info: &NodeInfo, tls: &NodeTls) -> Option<String> {
     if tls.is_invalid() {
         return Some("this node's certificate has expired; renew `trust.certificate`\n".to_owned());
     }
-    if node_info.state_check_passed.get().is_some() {
-        return node_info.unready.lock().as_ref().map(|unready| match &unready.module {
+    let is_checking_state = node_info.state_check_passed.get().is_none();
+    if is_checking_state && node_info.unreadable().next().is_some() {
+        let modules = names(node_info.unreadable().map(|supervisor| supervisor.module()));
+        return Some(format!("this version cannot read the state of {modules}; see `outpost status`\n"));
+    }
+    if let Some(unready) = &*node_info.unready.lock() {
+        return Some(match &unready.module {
             Some(module) => format!("module `{module}` has not started on this node; see `outpost status`\n"),
             None => "this node is waiting for the store or for the other nodes; see `outpost status`\n".to_owned(),
         });
     }
-    let modules = names(node_info.unreadable().map(|supervisor| supervisor.module()));
-    Some(match node_info.unreadable().next() {
-        None => "checking that this version can read the state of the running version\n".to_owned(),
-        Some(_) => format!("this version cannot read the state of {modules}; see `outpost status`\n"),
-    })
+    is_checking_state.then(|| "checking that this version can read the state of the running version\n".to_owned())
 }
 
 fn respond(method: &Method, path: &str, phase: NodePhase, readiness_problem: Option<String>) -> PlainResponse {
