@@ -421,7 +421,7 @@ fn without_a_network(database: &Postgres) -> Deployment {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn new_container_takes_over_without_a_network_and_the_old_one_returns_if_it_dies() {
+async fn new_container_takes_over_without_a_network_and_the_old_one_can_return() {
     let database = Postgres::database().await;
     let mut deployment = without_a_network(&database);
     let old = deployment.start(1).await[0];
@@ -444,9 +444,13 @@ async fn new_container_takes_over_without_a_network_and_the_old_one_returns_if_i
     eprintln!("the first call to an entity took {:?}", sent_at.elapsed());
     deployment.readiness(old).await.unwrap();
 
-    deployment.kill(&[new]).await;
+    // The platform switches the traffic back and forth while both containers are running.
     assert_eq!(deployment.get(old, "ada").await.unwrap(), 8);
     assert_eq!(failures(&load.finish().await), [""; 0]);
+    assert_eq!(deployment.get(new, "ada").await.unwrap(), 8);
+
+    deployment.kill(&[new]).await;
+    assert_eq!(deployment.get(old, "ada").await.unwrap(), 8);
     deployment.assert_never_restarted(old);
 
     // The usual end of a deploy: the platform stops the old container before the new one has received a call.
@@ -478,6 +482,9 @@ async fn release_whose_factory_fails_never_reports_ready_without_a_network() {
         sleep(Duration::from_millis(10)).await;
     }
     assert!(deployment.log(broken).contains("wrong password"));
+    // A stray request must not make the release take over either.
+    let stray = tokio::time::timeout(4 * SECOND, deployment.get(broken, "ada")).await;
+    assert!(!matches!(stray, Ok(Ok(_))), "{stray:?}");
     assert_eq!(register(&deployment, old).await, 42);
     let view = deployment.view(old, "a view", |_| true).await;
     assert_eq!((&view.leader, epoch(&view, "store")), (&before.seen_by, epoch(&before, "store")));

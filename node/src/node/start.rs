@@ -3,7 +3,10 @@
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::{Arc, OnceLock, atomic::AtomicU64},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU64},
+    },
 };
 
 use futures_util::FutureExt as _;
@@ -167,6 +170,8 @@ struct Startup<'a> {
     admin: Option<IngressServer>,
     /// In-flight calls from clients and operators.
     calls: TaskTracker,
+    /// Set whenever a client sends a request.
+    has_new_requests: Arc<AtomicBool>,
     /// Index of the last log entry that has been applied to the modules' admission gates.
     enforced_index: Arc<AtomicU64>,
     /// Cancelled when the node decides to drain itself.
@@ -217,6 +222,7 @@ impl<'a> Startup<'a> {
             admin_port,
             admin: None,
             calls: TaskTracker::new(),
+            has_new_requests: Arc::default(),
             // Don't limit the index that lease renewals report until the driver has started.
             enforced_index: Arc::new(AtomicU64::new(u64::MAX)),
             drain: CancellationToken::new(),
@@ -315,6 +321,7 @@ impl<'a> Startup<'a> {
             runtimes: self.runtimes.clone(),
             enforced_index: Arc::clone(&self.enforced_index),
             calls: self.calls.clone(),
+            has_new_requests: Arc::clone(&self.has_new_requests),
             initial_nodes: self.app.initial_nodes,
         };
         let cluster = Box::pin(joiner.join(listener)).await?;
@@ -443,6 +450,7 @@ impl<'a> Startup<'a> {
         let front = Frontend::new(Arc::clone(&served), settings, self.credentials.callers.clone(), self.calls.clone())
             .with_intake(self.intake.clone())
             .with_standby(Arc::clone(&self.standby))
+            .with_request_flag(Arc::clone(&self.has_new_requests))
             .with_json(reflection.known(), settings);
         let sites = modules::sites(self.app, program, |path| front.is_api(path))?;
         Ok((front.with_web_routes(sites, Arc::clone(table), Arc::clone(&self.sockets)), served))

@@ -23,8 +23,8 @@ const HEAD: &str = "SELECT 'head ' || (SELECT id FROM outpost_store) || ' ' || p
                     || snapshot_position || ' ' || (SELECT coalesce(max(revision), 0) FROM outpost_deletions) || ' ' \
                     || outpost_instance() FROM outpost_cluster";
 const LEASES: &str = "SELECT 'lease ' || node || ' ' || generation || ' ' || sequence || ' ' || is_leased || ' ' \
-                      || lease_ms || ' ' || applied || ' ' || is_serving || ' ' || is_outnumbered || ' ' || claim \
-                      || ' ' || address FROM outpost_leases";
+                      || lease_ms || ' ' || applied || ' ' || is_serving || ' ' || is_outnumbered || ' ' || is_idle \
+                      || ' ' || claim || ' ' || address FROM outpost_leases";
 
 /// Statements that an engine runs as one transaction, in which each statement sees what has been committed before it.
 #[derive(Debug, Clone)]
@@ -75,7 +75,9 @@ pub struct LeaseRow {
     pub is_serving: bool,
     /// Whether the process is cut off from at least half of the running nodes, or has yet to find out.
     pub is_outnumbered: bool,
-    /// Increases each time that a new process claims the leadership from one that it cannot reach.
+    /// Whether the process has had no requests from clients lately.
+    pub is_idle: bool,
+    /// Increases each time that a process claims the leadership from one that it cannot reach.
     pub claim: u64,
     pub address: Option<SocketAddr>,
 }
@@ -92,6 +94,7 @@ impl LeaseRow {
             applied: 0,
             is_serving: false,
             is_outnumbered: true,
+            is_idle: false,
             claim: 0,
             address: None,
         }
@@ -104,15 +107,15 @@ impl LeaseRow {
     /// Returns the start of a statement that inserts the row, up to the assignments that update an existing one.
     fn upsert(&self) -> String {
         let Self { process: Incarnation { node, generation }, sequence, applied, claim, .. } = self;
-        let [is_leased, is_serving, is_outnumbered] =
-            [self.is_leased, self.is_serving, self.is_outnumbered].map(u8::from);
+        let [is_leased, is_serving, is_outnumbered, is_idle] =
+            [self.is_leased, self.is_serving, self.is_outnumbered, self.is_idle].map(u8::from);
         let lease_ms = self.lease.as_millis();
         let address = self.address.map(|address| address.to_string()).unwrap_or_default();
         format!(
             "INSERT INTO outpost_leases AS stored \
-             (node, generation, sequence, is_leased, lease_ms, applied, is_serving, is_outnumbered, claim, address) \
-             VALUES ('{node}', {generation}, {sequence}, {is_leased}, {lease_ms}, {applied}, {is_serving}, \
-             {is_outnumbered}, {claim}, '{address}') ON CONFLICT (node, generation) DO UPDATE SET"
+             (node, generation, sequence, is_leased, lease_ms, applied, is_serving, is_outnumbered, is_idle, claim, \
+             address) VALUES ('{node}', {generation}, {sequence}, {is_leased}, {lease_ms}, {applied}, {is_serving}, \
+             {is_outnumbered}, {is_idle}, {claim}, '{address}') ON CONFLICT (node, generation) DO UPDATE SET"
         )
     }
 
@@ -125,6 +128,7 @@ impl LeaseRow {
             applied: fields.next()?,
             is_serving: fields.next::<u8>()? != 0,
             is_outnumbered: fields.next::<u8>()? != 0,
+            is_idle: fields.next::<u8>()? != 0,
             claim: fields.next()?,
             address: fields.next(),
         })
@@ -298,7 +302,8 @@ impl LogTables {
         let write = format!(
             "{} sequence = excluded.sequence, is_leased = excluded.is_leased, lease_ms = excluded.lease_ms, \
              applied = excluded.applied, is_serving = excluded.is_serving, is_outnumbered = excluded.is_outnumbered, \
-             claim = excluded.claim, address = excluded.address WHERE stored.sequence < excluded.sequence",
+             is_idle = excluded.is_idle, claim = excluded.claim, address = excluded.address \
+             WHERE stored.sequence < excluded.sequence",
             row.upsert()
         );
         self.request(vec![write], format!("{HEAD} UNION ALL {LEASES}")).await

@@ -6,7 +6,10 @@ use std::{
     collections::BTreeMap,
     fmt,
     net::SocketAddr,
-    sync::{Arc, atomic::AtomicU64},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64},
+    },
     time::Duration,
 };
 
@@ -87,6 +90,7 @@ pub(crate) struct Joiner<'a> {
     pub(crate) enforced_index: Arc<AtomicU64>,
     /// In-flight calls from clients and operators.
     pub(crate) calls: TaskTracker,
+    pub(crate) has_new_requests: Arc<AtomicBool>,
     pub(crate) initial_nodes: usize,
 }
 
@@ -290,6 +294,9 @@ impl Joiner<'_> {
         let (term, receiver) = watch::channel(None);
         let info = Arc::clone(&self.info);
         let calls = self.calls.clone();
+        let has_demand = move || {
+            !calls.is_empty() && info.unready.lock().is_none() && info.modules().any(|module| module.waiting() > 0)
+        };
         let renewal = LeaseRenewal {
             log: log.clone(),
             members: members.clone(),
@@ -297,7 +304,8 @@ impl Joiner<'_> {
             peers,
             term,
             enforced_index: Arc::clone(&self.enforced_index),
-            has_demand: Box::new(move || !calls.is_empty() && info.modules().any(|module| module.waiting() > 0)),
+            has_new_requests: Arc::clone(&self.has_new_requests),
+            has_demand: Box::new(has_demand),
         };
         tasks.spawn(renewal.run().boxed());
         tasks.spawn(watchdog::watch(Arc::clone(log.lease())).boxed());

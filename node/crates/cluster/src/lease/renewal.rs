@@ -2,13 +2,14 @@
 //!
 //! A node that cannot reach the leader gives up its lease, so that its modules move to where most callers are. A new node
 //! that has never reached the leader can claim its place instead. That is how a deploy completes on a platform which
-//! switches the traffic from one container to another, and has no network between them.
+//! switches the traffic from one container to another, and has no network between them. If the traffic is switched back,
+//! the old node claims its place again.
 
 use std::{
     net::SocketAddr,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -43,7 +44,9 @@ pub struct LeaseRenewal {
     /// Index of the last log entry that has been applied to the modules' admission gates. It lags behind the log while the
     /// worker threads are blocked.
     pub enforced_index: Arc<AtomicU64>,
-    /// Returns `true` if a client is waiting for a module that this node cannot reach.
+    /// Set by every request from a client, and cleared by every renewal.
+    pub has_new_requests: Arc<AtomicBool>,
+    /// Returns `true` if this node is ready, and a client is waiting for a module that it cannot reach.
     pub has_demand: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
@@ -54,6 +57,7 @@ struct Intent {
     wants_lease: bool,
     /// Last time at which the node wanted a lease.
     last_wanted: Option<Instant>,
+    last_request: Instant,
 }
 
 impl LeaseRenewal {
@@ -89,7 +93,7 @@ impl LeaseRenewal {
             address: Some(self.address),
             ..LeaseRow::missing(shared.me.clone())
         };
-        let mut intent = Intent { row, wants_lease: false, last_wanted: None };
+        let mut intent = Intent { row, wants_lease: false, last_wanted: None, last_request: Instant::now() };
         let mut pace = Pace::new(&self.log);
         loop {
             let sent_at = Instant::now();
@@ -111,8 +115,12 @@ impl LeaseRenewal {
 
     async fn renew(&self, intent: &mut Intent, until: &watch::Sender<Option<Instant>>) -> Result<(), StoreError> {
         let log = &self.log;
+        if self.has_new_requests.swap(false, Ordering::Relaxed) || (self.has_demand)() {
+            intent.last_request = Instant::now();
+        }
         let row = &mut intent.row;
         row.sequence += 1;
+        row.is_idle = intent.last_request.elapsed() >= log.0.lease_duration / 2;
         // After giving up a lease, leave the modules some time to stop before letting other nodes take over.
         row.is_leased = intent.wants_lease || intent.last_wanted.is_some_and(|at| at.elapsed() < self.interval() / 2);
         row.applied = log.current_state().index.min(self.enforced_index.load(Ordering::SeqCst));
@@ -159,8 +167,9 @@ impl LeaseRenewal {
         let mut table = self.log.0.leases.lock();
         table.observe(now, rows, state, &self.members.borrow());
         let leadership = table.leadership(now, state);
-        let is_new = intent.last_wanted.is_none();
-        if is_new && leadership.contact == LeaderContact::CutOff && intent.row.claim == 0 && (self.has_demand)() {
+        let is_new = intent.last_wanted.is_none() && intent.row.claim == 0;
+        let may_claim = leadership.contact == LeaderContact::CutOff && (is_new || table.has_unused_claim(now, state));
+        if may_claim && (self.has_demand)() {
             tracing::info!("a client is waiting for a node that this one cannot reach; taking over from it");
             intent.row.claim = table.next_claim();
             self.log.0.renew_now.notify_one();

@@ -256,6 +256,11 @@ impl LeaseTable {
         cut_off > 0 && cut_off * 2 >= self.members(now, state).count()
     }
 
+    /// Returns `true` if the leader has claimed its place, but its clients have gone since.
+    pub(crate) fn has_unused_claim(&self, now: Instant, state: &State) -> bool {
+        self.leader(now, state).is_some_and(|leader| leader.row.claim > 0 && leader.row.is_idle)
+    }
+
     /// Returns a claim that outranks all earlier ones.
     pub(crate) fn next_claim(&self) -> u64 {
         self.rows.values().map(|watched| watched.row.claim).max().unwrap_or_default() + 1

@@ -1,6 +1,14 @@
 //! Routes incoming HTTP requests to the handler for their protocol.
 
-use std::{collections::BTreeMap, convert::Infallible, future::ready, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    future::ready,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use futures_util::future::{BoxFuture, FutureExt as _, TryFutureExt as _};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
@@ -61,6 +69,7 @@ pub struct Frontend {
     /// Memory limit for responses that clients have not read yet.
     pub(super) responses: Arc<MemoryLimit>,
     pub(super) standby: Arc<Standby>,
+    has_new_requests: Arc<AtomicBool>,
 }
 
 /// Handler for API requests that are neither gRPC nor gRPC-Web.
@@ -104,7 +113,16 @@ impl Frontend {
         let origins = Arc::new(AllowedOrigins::new(&settings.allowed_origins));
         let web = settings.grpc_web.then(|| origins.cors());
         let responses = MemoryLimit::new(settings.max_response_bytes.as_usize());
-        Self { calls, web, json: None, sites: None, origins, responses, standby: Arc::default() }
+        Self {
+            calls,
+            web,
+            json: None,
+            sites: None,
+            origins,
+            responses,
+            standby: Arc::default(),
+            has_new_requests: Arc::default(),
+        }
     }
 
     /// Applies the size, time and memory limits of `intake` to incoming requests.
@@ -115,6 +133,11 @@ impl Frontend {
     /// Sets the [`Standby`] that looks after a connection while the connection's task is busy running a call inline.
     pub fn with_standby(self, standby: Arc<Standby>) -> Self {
         Self { standby, ..self }
+    }
+
+    /// Sets `has_new_requests` whenever a client sends a request.
+    pub fn with_request_flag(self, has_new_requests: Arc<AtomicBool>) -> Self {
+        Self { has_new_requests, ..self }
     }
 
     /// Enables the Connect protocol and HTTP rules, unless JSON is disabled in `settings`. `descriptors` maps each
@@ -153,6 +176,7 @@ impl Frontend {
             origins: Arc::default(),
             responses: MemoryLimit::new(usize::MAX),
             standby: Arc::default(),
+            has_new_requests: Arc::default(),
         }
     }
 
@@ -339,6 +363,10 @@ impl<I: Clone + Send + Sync + 'static> ConnectionService<I> {
         request: Request<ReceivedBody>,
         streams: Option<&StreamExecutor>,
     ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
+        // Writing the flag every time would make all worker threads contend for it.
+        if !self.frontend.has_new_requests.load(Ordering::Relaxed) {
+            self.frontend.has_new_requests.store(true, Ordering::Relaxed);
+        }
         let (mut request, progress) = early_response::watch(request);
         let is_head = request.method() == Method::HEAD;
         let exchange = ClientExchange { progress, connection: Arc::clone(&self.web_client.activity), is_head };

@@ -38,6 +38,7 @@ CREATE TABLE outpost_leases (
     applied bigint NOT NULL,
     is_serving bigint NOT NULL,
     is_outnumbered bigint NOT NULL,
+    is_idle bigint NOT NULL,
     claim bigint NOT NULL,
     address text NOT NULL,
     PRIMARY KEY (node, generation)

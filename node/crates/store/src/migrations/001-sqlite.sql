@@ -30,6 +30,7 @@ CREATE TABLE outpost_leases (
     applied INTEGER NOT NULL,
     is_serving INTEGER NOT NULL,
     is_outnumbered INTEGER NOT NULL,
+    is_idle INTEGER NOT NULL,
     claim INTEGER NOT NULL,
     address TEXT NOT NULL,
     PRIMARY KEY (node, generation)
