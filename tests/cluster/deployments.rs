@@ -309,7 +309,10 @@ async fn ride_out(outage: Outage) {
     deployment.view(running[0], "all problems to clear", |view| view.problems.is_empty()).await;
     let after = deployment.settled(running[0], 2).await;
     for (before, after) in before.modules.iter().zip(&after.modules) {
-        assert_eq!((&after.hosts, &after.state_loss), (&before.hosts, &None), "{}", after.name);
+        // The states of the hosts come from gossip, which may not have caught up with the move before the outage.
+        let [nodes_before, nodes_after] =
+            [before, after].map(|module| module.hosts.iter().map(|host| &host.node).collect::<Vec<_>>());
+        assert_eq!((nodes_after, &after.state_loss), (nodes_before, &None), "{}", after.name);
         // A new instance of the database raises all epochs.
         assert!(outage == Outage::Crash || after.epoch == before.epoch, "{before:?} became {after:?}");
     }
