@@ -15,7 +15,7 @@ use outpost_call::{
     call::table::ServiceTable,
     context::marks::{self, PollSite},
     host::lag::SchedulerLag,
-    supervision::{Incident, LeaseWatch, RejectionWatch, SAMPLE_INTERVAL, Stall, StallDetector, Supervisor},
+    supervision::{Incident, LeaseWatch, Problem, RejectionWatch, SAMPLE_INTERVAL, Stall, StallDetector, Supervisor},
 };
 use outpost_cluster::{LeaderContact, Leadership, Membership, is_failing};
 use outpost_core::{
@@ -170,6 +170,18 @@ impl Monitor {
         self.lease.is_valid() && self.store.as_ref().is_some_and(|store| store.is_unreachable())
     }
 
+    /// Asks for the durable modules to be placed elsewhere, and keeps reporting the outage once they have left.
+    fn avoid_durable_modules(&self, module_health: &mut BTreeMap<ModuleName, ModuleHealth>) {
+        let Some(store) = &self.store else { return };
+        let Some(error) = store.condition().borrow().outage.clone() else { return };
+        for module in self.info.modules.iter().filter(|module| module.catalog.is_some()) {
+            let health = module_health.entry(module.supervisor.module().clone()).or_default();
+            health.avoid = Some("the node cannot reach the store".to_owned());
+            let text = store.database.describe_outage(&error);
+            health.symptoms.push(Symptom::new(Problem::StoreUnreachable.kind(), text));
+        }
+    }
+
     /// Pauses sampling until a module runs or it is time to publish again. Returns the number of sample intervals that
     /// have passed.
     async fn wait_while_idle(&self) -> u64 {
@@ -289,10 +301,7 @@ impl Monitor {
             }
         }
         if lacks_store {
-            for module in self.info.modules.iter().filter(|module| module.catalog.is_some()) {
-                let health = module_health.entry(module.supervisor.module().clone()).or_default();
-                health.avoid = Some("the node cannot reach the store".to_owned());
-            }
+            self.avoid_durable_modules(&mut module_health);
         }
         let unready = is_failing(&self.view.me, &module_health, &self.view.members.borrow());
         let (from, to) =

@@ -295,7 +295,8 @@ impl Joiner<'_> {
         let info = Arc::clone(&self.info);
         let calls = self.calls.clone();
         let has_demand = move || {
-            !calls.is_empty() && info.unready.lock().is_none() && info.modules().any(|module| module.waiting() > 0)
+            let is_ready = info.unready.lock().is_none() && info.stopping.get().is_none();
+            is_ready && !calls.is_empty() && info.modules().any(|module| module.waiting() > 0)
         };
         let renewal = LeaseRenewal {
             log: log.clone(),

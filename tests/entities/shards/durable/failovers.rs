@@ -194,6 +194,7 @@ async fn shards_leave_a_node_that_only_has_a_connection_for_its_lease() {
     server.sql(terminate).await;
     wait_serving(&cluster, "counter", |counter| counter.shards_on("n1").count() == 4).await;
     assert_eq!(value(&counters, "ada").await, 1);
+    status_line(&cluster, "too many connections").await;
 
     server.sql("ALTER ROLE limited CONNECTION LIMIT -1").await;
     healthy(&cluster).await;
