@@ -119,6 +119,7 @@ async fn every_method_behaves_the_same_however_it_is_called() {
             let status = client_kind.call(method, work(&text, Deed::Panic).into_request()).await.unwrap_err();
             assert_eq!((status.code(), header(&status, keys::REASON)), (Code::Internal, Some("panicked")), "{text}");
             assert_eq!(header(&status, keys::OUTCOME), Some("unknown"), "{text}");
+            assert_eq!(ledger.runs(&text).len(), 4, "{text}: no call should be retried");
 
             let mut late = work(&text, Deed::Hold).into_request();
             late.set_timeout(Duration::from_millis(50));
@@ -126,7 +127,8 @@ async fn every_method_behaves_the_same_however_it_is_called() {
             // tonic's channel enforces the deadline too, and reports `Cancelled` if it fires first.
             let expected = [Code::DeadlineExceeded, Code::Cancelled];
             assert!(expected.contains(&status.code()), "{text}: {status:?}");
-            assert_eq!(ledger.runs(&text).len(), 5, "{text}: no call should be retried");
+            // The deadline can pass before the last call reaches the module.
+            assert!(ledger.runs(&text).len() <= 5, "{text}: the late call should not be retried");
         }
     }
     ledger.let_go();

@@ -101,10 +101,14 @@ async fn external_calls_behave_like_local_calls() {
     let mut request = Request::new(ask(Deed::Hang));
     request.set_timeout(Duration::from_millis(200));
     assert_eq!(relay.unary(request).await.unwrap_err().code(), Code::DeadlineExceeded);
+    outside.kinds.seen.running(0).await;
+
+    let mut request = Request::new(Ask::default());
+    request.set_timeout(Duration::from_secs(60));
+    relay.unary(request).await.unwrap();
     let headers = outside.calls().pop().unwrap();
     assert!(headers.contains_key("grpc-timeout"), "{headers:?}");
     assert!(!headers.keys().any(|name| name.as_str().starts_with("outpost-")), "{headers:?}");
-    outside.kinds.seen.running(0).await;
 
     tokio::select! {
         response = kinds.unary(ask(Deed::Hang)) => panic!("{response:?}"),

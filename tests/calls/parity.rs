@@ -506,6 +506,33 @@ fn within<T>(message: T, limit: Duration) -> Request<T> {
     request
 }
 
+/// Opens a stream with a deadline, reads at least `count` responses, and returns the error that ends the stream.
+///
+/// On a busy machine, the deadline can pass before the responses arrive. The call is then repeated with a later one.
+async fn error_after(
+    count: usize,
+    mut limit: Duration,
+    open: impl AsyncFn(Duration) -> Result<Response<Answers>, Status>,
+) -> Status {
+    loop {
+        let status = match open(limit).await {
+            Ok(responses) => {
+                let mut responses: Vec<_> = responses.into_inner().collect().await;
+                let status = responses.pop().expect("an error").unwrap_err();
+                assert!(responses.iter().all(Result::is_ok), "the stream continued after an error");
+                if responses.len() >= count {
+                    return status;
+                }
+                status
+            }
+            Err(status) => status,
+        };
+        assert!(matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled), "{status:?}");
+        assert!(limit < Duration::from_secs(4), "expected {count} responses within {limit:?}");
+        limit *= 2;
+    }
+}
+
 #[tokio::test]
 async fn deadline_ends_the_call_for_caller_and_module() {
     everywhere(async |fixture| {
@@ -522,15 +549,12 @@ async fn deadline_ends_the_call_for_caller_and_module() {
         assert_late(&kinds.client_stream(within(asks([ask(Deed::Hang)]), short)).await.unwrap_err());
         fixture.seen().running(0).await;
 
-        let mut responses = kinds.server_stream(within(ask(Deed::Hang), short)).await.unwrap().into_inner();
-        assert!(responses.next().await.unwrap().is_ok());
-        assert!(responses.next().await.unwrap().is_ok());
-        assert_late(&responses.next().await.unwrap().unwrap_err());
-        assert!(responses.next().await.is_none());
+        let open = async |limit| kinds.server_stream(within(ask(Deed::Hang), limit)).await;
+        assert_late(&error_after(2, short, open).await);
         fixture.seen().running(0).await;
 
-        let mut responses = kinds.bidi(within(asks([ask(Deed::Hang)]), short)).await.unwrap().into_inner();
-        assert_late(&responses.next().await.unwrap().unwrap_err());
+        let open = async |limit| kinds.bidi(within(asks([ask(Deed::Hang)]), limit)).await;
+        assert_late(&error_after(0, short, open).await);
         fixture.seen().running(0).await;
     })
     .await;
@@ -540,24 +564,8 @@ async fn deadline_ends_the_call_for_caller_and_module() {
 async fn a_stream_that_never_pauses_ends_at_its_deadline() {
     everywhere(async |fixture| {
         let endless = Ask { count: u32::MAX, payload: Vec::new(), ..ask(Deed::Unspecified) };
-        let mut limit = Duration::from_millis(500);
-        let mut responses = loop {
-            match fixture.kinds.server_stream(within(endless.clone(), limit)).await {
-                Ok(responses) => break responses.into_inner(),
-                // All nodes share this thread and the stream keeps it busy, so the deadline can pass before the headers
-                // arrive.
-                Err(late) if matches!(late.code(), Code::DeadlineExceeded | Code::Cancelled) => limit *= 2,
-                Err(status) => panic!("{status:?}"),
-            }
-            assert!(limit <= Duration::from_secs(4), "the stream is starving its own headers");
-        };
-        let status = loop {
-            if let Err(status) = responses.next().await.unwrap() {
-                break status;
-            }
-        };
-        assert_eq!(status.code(), Code::DeadlineExceeded);
-        drop(responses);
+        let open = async |limit| fixture.kinds.server_stream(within(endless.clone(), limit)).await;
+        assert_eq!(error_after(0, Duration::from_millis(500), open).await.code(), Code::DeadlineExceeded);
         fixture.seen().running(0).await;
     })
     .await;
