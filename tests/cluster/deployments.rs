@@ -276,7 +276,11 @@ async fn ride_out(outage: Outage) {
     deployment.move_module("store", running[1]).await;
     deployment.add(running[0], "ada", 7).await.unwrap();
     put(&deployment, running[0], 42).await;
-    let before = deployment.settled(running[0], 2).await;
+    // The states of the hosts come from gossip, which lags behind the placement log.
+    let hosts_serve =
+        |view: &Cluster| view.modules.iter().flat_map(|module| &module.hosts).all(|host| host.state == "serving");
+    deployment.settled(running[0], 2).await;
+    let before = deployment.view(running[0], "all hosts to serve", hosts_serve).await;
     let load = deployment.start_stateless_calls(&running);
 
     if outage == Outage::Crash {
@@ -307,12 +311,10 @@ async fn ride_out(outage: Outage) {
     assert_eq!(register(&deployment, running[0]).await, 42);
     assert_eq!(until("a read", async || deployment.get(running[0], "ada").await.map_err(|it| it.to_string())).await, 7);
     deployment.view(running[0], "all problems to clear", |view| view.problems.is_empty()).await;
-    let after = deployment.settled(running[0], 2).await;
+    deployment.settled(running[0], 2).await;
+    let after = deployment.view(running[0], "all hosts to serve", hosts_serve).await;
     for (before, after) in before.modules.iter().zip(&after.modules) {
-        // The states of the hosts come from gossip, which may not have caught up with the move before the outage.
-        let [nodes_before, nodes_after] =
-            [before, after].map(|module| module.hosts.iter().map(|host| &host.node).collect::<Vec<_>>());
-        assert_eq!((nodes_after, &after.state_loss), (nodes_before, &None), "{}", after.name);
+        assert_eq!((&after.hosts, &after.state_loss), (&before.hosts, &None), "{}", after.name);
         // A new instance of the database raises all epochs.
         assert!(outage == Outage::Crash || after.epoch == before.epoch, "{before:?} became {after:?}");
     }
