@@ -8,7 +8,7 @@ use std::{
     net::TcpListener,
     path::{Path, PathBuf},
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
 };
@@ -563,6 +563,27 @@ async fn an_address_that_is_taken_is_named() {
         let StartError::Listen { key, error, .. } = error else { panic!("{error:?}") };
         assert_eq!((key, error.kind()), (wanted, std::io::ErrorKind::AddrInUse));
     }
+}
+
+#[tokio::test]
+async fn next_node_does_not_wait_for_the_lease_of_one_that_failed_to_listen() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = format!("sqlite://{}", directory.path().join("store.db").display());
+    let sources = |name: &str| flag("store.url", &store).set("node.name", name).set("cluster.lease_duration", "60s");
+    // A fixed port is bound with SO_REUSEADDR, so another socket can listen on it while the modules are starting.
+    let address = ports::reserve();
+    let taken = Arc::new(OnceLock::new());
+    let takes_the_port = move || {
+        taken.get_or_init(|| TcpListener::bind(address).unwrap());
+        kinds()
+    };
+    let first = program().add(Module::new("kinds", takes_the_port));
+    let error = start_error_with(first, sources("first").set("ingress.listen", &address.to_string())).await;
+    assert!(matches!(error, StartError::Listen { .. }), "{error:?}");
+
+    let second = program().add(Module::new("kinds", kinds));
+    let node = within("startup", second.start(&sources("second"))).await.unwrap();
+    within("a response", node.handle::<KindsHandle>().unwrap().unary(Ask::default())).await.unwrap();
 }
 
 #[tokio::test]

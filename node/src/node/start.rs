@@ -106,8 +106,14 @@ pub(super) async fn wire(
     let deps = startup.driver_deps(&cluster, resources);
     let state_check = StateCheck::new(&deps, &workload.runnables, settings.cluster.move_timeout.get());
     let stuck = startup.supervise(&cluster, workload.notices);
-    let driver_commands = match startup.run_modules(&cluster, deps, workload.runnables).await {
-        Ok(commands) => commands,
+    let serving = async {
+        let driver_commands = startup.run_modules(&cluster, deps, workload.runnables).await?;
+        let ingress = startup.serve_clients(listeners.ingress, front, &served).await?;
+        startup.announce(&cluster, &ingress)?;
+        Ok((driver_commands, ingress))
+    };
+    let (driver_commands, ingress) = match serving.await {
+        Ok(started) => started,
         Err(error) => {
             // Otherwise, the next release would have to wait for the lease of this one.
             cluster.log.lease().revoke();
@@ -115,8 +121,6 @@ pub(super) async fn wire(
             return Err(error);
         }
     };
-    let ingress = startup.serve_clients(listeners.ingress, front, &served).await?;
-    startup.announce(&cluster, &ingress)?;
     startup.check_readiness(&cluster, &driver_commands);
     startup.become_ready(&cluster, state_check);
 
