@@ -51,8 +51,7 @@ impl Maintenance<'_> {
         let mut checked_at = Duration::ZERO;
         loop {
             if status != ExpiryStatus::Behind {
-                let turns = self.cluster_size.load(Relaxed).div_ceil(PASSES_PER_INTERVAL).max(1);
-                self.clock.sleep(EXPIRY_INTERVAL * turns).await;
+                wait_for_turn(self.clock, self.cluster_size.load(Relaxed)).await;
             }
             status = match self.clock.trusted() {
                 Some(now) => expiry.run_pass(now).await,
@@ -97,5 +96,27 @@ impl Maintenance<'_> {
             }
         }
         self.condition.send_modify(|condition| condition.growth = growth::summarize(findings));
+    }
+}
+
+/// Waits for as many intervals as it takes the other nodes to make their passes.
+async fn wait_for_turn(clock: &ClusterClock, cluster_size: u32) {
+    // The clock caps the duration of each sleep, so one long sleep would end early.
+    for _ in 0..cluster_size.div_ceil(PASSES_PER_INTERVAL).max(1) {
+        clock.sleep(EXPIRY_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn nodes_of_a_large_cluster_take_turns() {
+        for (cluster_size, seconds) in [(0, 10), (1, 10), (10, 10), (11, 20), (100, 100)] {
+            let started_at = Instant::now();
+            wait_for_turn(&ClusterClock::default(), cluster_size).await;
+            assert_eq!(started_at.elapsed().as_secs(), seconds, "{cluster_size} nodes");
+        }
     }
 }
