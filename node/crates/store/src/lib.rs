@@ -50,6 +50,7 @@ pub mod node_store;
 pub mod outbox;
 pub mod outbox_pages;
 pub mod pacing;
+mod pending_work;
 pub mod placement_log;
 mod queue;
 pub mod range_read;

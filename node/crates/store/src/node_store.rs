@@ -12,8 +12,8 @@ use std::{
 use indexmap::IndexMap;
 use outpost_core::{config::Settings, machine::ClusterClock};
 use outpost_proto::{
-    id::{Incarnation, ModuleName},
-    shard::Key,
+    id::{Incarnation, ModuleName, Timestamp},
+    shard::{HashRange, Key},
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -31,10 +31,13 @@ use crate::{
     fence::{self, FenceClaim},
     index_stamps::{self, StampUpdate, StoredStamps},
     maintenance::Maintenance,
+    outbox::BucketSummary,
     outbox_pages::{self, EntryPage, PageRequest},
     pacing::Pace,
+    pending_work::PendingWork,
     queue::{self, GroupQueue, GroupResults},
     range_read::{RangePage, RangeRead},
+    scans::{DueCursor, DueEntity},
     tombstones::Tombstones,
 };
 
@@ -69,6 +72,8 @@ pub struct NodeStore {
     pub stamps: GroupQueue<StampUpdate, ()>,
     reads: GroupQueue<RangeRead, RangePage>,
     outbox_pages: GroupQueue<PageRequest, EntryPage>,
+    /// Requests for the pending work of a module, by its name.
+    pending_work: GroupQueue<String, PendingWork>,
     /// Requests to bring `tombstones` up to date, each after executing the statements that it contains.
     deletions: GroupQueue<Vec<String>, ()>,
     tombstones: watch::Sender<Tombstones>,
@@ -93,6 +98,7 @@ impl NodeStore {
             stamps: GroupQueue::new(database.timeout),
             reads: GroupQueue::new(database.timeout),
             outbox_pages: GroupQueue::new(database.timeout),
+            pending_work: GroupQueue::new(database.timeout),
             deletions: GroupQueue::new(database.timeout),
             tombstones: watch::Sender::default(),
             future_modules: OnceLock::new(),
@@ -161,6 +167,39 @@ impl NodeStore {
     /// Reads a page of outbox entries. This method is cancel safe.
     pub async fn read_outbox(&self, request: PageRequest) -> Result<EntryPage, StoreError> {
         self.outbox_pages.submit(request, outbox_pages::PAGE_BYTES).await
+    }
+
+    /// Summarizes the outbox entries in the hash range whose sequence numbers are less than `below`.
+    ///
+    /// This method is cancel safe.
+    pub async fn scan_buckets(
+        &self,
+        module: &str,
+        range: HashRange,
+        below: i64,
+    ) -> Result<Vec<BucketSummary>, StoreError> {
+        if !self.pending_work.submit(module.to_owned(), 0).await?.has_entries {
+            return Ok(Vec::new());
+        }
+        self.database.scan_buckets(module, range, below).await
+    }
+
+    /// Returns the next page of entities in the hash range that are due at or before `until`.
+    ///
+    /// This method is cancel safe.
+    pub async fn due(
+        &self,
+        module: &str,
+        range: HashRange,
+        cursor: &DueCursor,
+        until: Timestamp,
+        limit: usize,
+    ) -> Result<Vec<DueEntity>, StoreError> {
+        // Shards read their later pages at different times, so they would not share the check.
+        if cursor.is_start() && self.pending_work.submit(module.to_owned(), 0).await?.next_reminder > until {
+            return Ok(Vec::new());
+        }
+        self.database.due(module, range, cursor, until, limit).await
     }
 
     /// Returns the node's copy of the deleted prefixes, which can be about a second out of date.
@@ -239,6 +278,7 @@ impl NodeStore {
             self.stamps.serve(|| Pace::ONE_AT_A_TIME, |updates| self.stamp(committer, updates)),
             self.reads.serve(|| Pace::RANGE_READS, |reads| self.read_ranges(committer, reads)),
             self.outbox_pages.serve(|| Pace::ONE_AT_A_TIME, |requests| self.read_outbox_pages(committer, requests)),
+            self.pending_work.serve(|| Pace::ONE_AT_A_TIME, |modules| self.read_pending_work(committer, modules)),
             self.deletions.serve(|| Pace::ONE_AT_A_TIME, |changes| self.change_deletions(committer, changes)),
             self.probe_loop(committer),
             self.report_loop(committer),
@@ -270,6 +310,7 @@ impl NodeStore {
             self.stamps.end_outage();
             self.reads.end_outage();
             self.outbox_pages.end_outage();
+            self.pending_work.end_outage();
             self.deletions.end_outage();
         }
         Ok(results)
@@ -318,6 +359,20 @@ impl NodeStore {
         self.verify(committer).await?;
         let pages = self.database.entry_pages(&requests).await;
         Ok(self.retry_if_stale(pages).await?.into_iter().map(Ok).collect())
+    }
+
+    async fn read_pending_work(&self, committer: &Committer, modules: Vec<String>) -> GroupResults<PendingWork> {
+        self.verify(committer).await?;
+        let mut by_module: IndexMap<&str, PendingWork> = IndexMap::new();
+        let mut results = Vec::with_capacity(modules.len());
+        for module in modules.iter().map(String::as_str) {
+            if !by_module.contains_key(module) {
+                let work = self.database.pending_work(module).await;
+                by_module.insert(module, self.retry_if_stale(work).await?);
+            }
+            results.push(Ok(by_module[module]));
+        }
+        Ok(results)
     }
 
     async fn change_deletions(&self, committer: &Committer, changes: Vec<Vec<String>>) -> GroupResults<()> {

@@ -136,7 +136,7 @@ impl StoreDatabase {
     /// several summaries, which add up.
     ///
     /// The total time depends on the size of the backlog, but each query reads a limited number of entries.
-    pub async fn scan_buckets(
+    pub(crate) async fn scan_buckets(
         &self,
         module: &str,
         range: HashRange,

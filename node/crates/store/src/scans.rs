@@ -45,6 +45,10 @@ impl DueCursor {
         Self { due: None, hash: i64::MAX, key: Key::new("") }
     }
 
+    pub(crate) fn is_start(&self) -> bool {
+        self.due.is_none()
+    }
+
     /// Returns a cursor positioned after all entities that are due at `due`.
     pub fn after_time(due: Timestamp) -> Self {
         Self { due: Some(due), ..Self::start() }

@@ -1,4 +1,4 @@
-//! Tests the load that an idle node puts on the application's database.
+//! Tests the load that a starting or idle node puts on the application's database.
 
 use std::collections::BTreeSet;
 
@@ -14,6 +14,25 @@ const WINDOW: Duration = Duration::from_secs(60);
 
 /// The server logs each statement with its virtual transaction ID. Unlike the statistics views, the log has no delay.
 const LOG_TRANSACTIONS: &str = "fsync = off\nlog_statement = all\nlog_line_prefix = '%u %v '";
+
+fn count_transactions(log: &str) -> usize {
+    let lines = log.lines().filter_map(|line| line.strip_prefix("shop "));
+    let transactions: BTreeSet<&str> = lines.filter_map(|line| line.split(' ').next()).collect();
+    transactions.len()
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn start_needs_fewer_transactions_than_there_are_shards_on_postgres() {
+    let server = Postgres::with(LOG_TRANSACTIONS).await;
+    let program = || app(counter(&Arc::default(), PLAIN).state(StateClass::Durable).sharded(Shards::new(256)));
+    let cluster = nodes(1).set("store.url", &server.url()).start(program).await;
+    wait_serving(&cluster, "counter", |it| it.shards.len() == 256).await;
+    sleep(WARM_UP).await;
+
+    let transactions = count_transactions(&server_log(&server).await);
+    assert!((1..256).contains(&transactions), "{transactions} transactions");
+}
 
 #[tokio::test]
 #[ignore = "slow"]
@@ -31,9 +50,7 @@ async fn idle_node_needs_at_most_three_connections_and_three_transactions_a_seco
     let log = server_log(&server).await.split_off(before);
     let seconds = started.elapsed().as_secs_f64();
 
-    let lines = log.lines().filter_map(|line| line.strip_prefix("shop "));
-    let transactions: BTreeSet<&str> = lines.filter_map(|line| line.split(' ').next()).collect();
-    let rate = transactions.len() as f64 / seconds;
+    let rate = count_transactions(&log) as f64 / seconds;
     // The node renews its lease every second, so a lower rate means that transactions were not counted.
     assert!((0.5..=3.0).contains(&rate), "{rate:.1} transactions a second:\n{log}");
     let connections = server.sql("SELECT query FROM pg_stat_activity WHERE usename = 'shop'").await;

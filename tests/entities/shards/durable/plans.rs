@@ -36,6 +36,7 @@ const REQUIRED: &[&str] = &[
     "UPDATE outpost_outbox SET attempts = _row",
     "DELETE FROM outpost_outbox",
     "WITH chunk",
+    "ORDER BY due_ms LIMIT 1",
     "sum(length(request))",
     "UPDATE outpost_fence",
     "pg_stat_archiver",

@@ -225,7 +225,7 @@ impl Dispatcher {
             self.lanes.lock().distrust_history();
         }
         let below = self.lanes.lock().summary_limit();
-        let buckets = self.rows.node.database.scan_buckets(self.module(), self.engine.context.range(), below).await?;
+        let buckets = self.rows.node.scan_buckets(self.module(), self.engine.context.range(), below).await?;
         self.update(|lanes, now| lanes.apply_summary(&buckets, now, self.engine.now()));
         if !buckets.is_empty() {
             self.deadlines.add(Timestamp::MIN);

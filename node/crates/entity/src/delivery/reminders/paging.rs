@@ -47,7 +47,7 @@ impl Reminders {
             // query misses.
             schedule.set_queried_until(until);
             let horizon = until.saturating_add(LOOKAHEAD);
-            let page = rows.node.database.due(module, context.range(), &cursor, horizon, PAGE_SIZE).await;
+            let page = rows.node.due(module, context.range(), &cursor, horizon, PAGE_SIZE).await;
             // No need to report the error, since the node's health probe already reports store failures.
             let Ok(page) = page else {
                 sleep(RETRY_DELAY).await;
