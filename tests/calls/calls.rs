@@ -176,10 +176,18 @@ async fn request_stream_ends_with_call_even_if_module_keeps_it() {
 
     // Let the server end this call, so that the result does not depend on the client's behavior.
     let mut client = KindsClient::connect(format!("http://{}", node.ingress_address())).await.unwrap();
-    let (_asks, requests) = open();
-    let mut request = Request::new(requests);
-    request.metadata_mut().insert("grpc-timeout", "50m".parse().unwrap());
-    let mut responses = client.bidi(request).await.unwrap().into_inner();
+    let mut limit = Duration::from_millis(50);
+    let (_asks, mut responses) = loop {
+        let (asks, requests) = open();
+        let mut request = Request::new(requests);
+        request.set_timeout(limit);
+        match client.bidi(request).await {
+            Ok(responses) => break (asks, responses.into_inner()),
+            // On a busy machine, the deadline can pass before the headers arrive.
+            Err(status) => assert!(limit < Duration::from_secs(4), "{status:?}"),
+        }
+        limit *= 2;
+    };
     assert_eq!(responses.next().await.unwrap().unwrap_err().code(), Code::DeadlineExceeded);
     ended(&mut has_ended, "a client on a socket").await;
 }

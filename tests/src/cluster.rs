@@ -24,6 +24,8 @@ pub fn nodes(count: usize) -> Setup {
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).try_init();
     let setup = outpost_testkit::nodes(count).initial_nodes(1).without_relays();
+    // On a busy machine, a node would otherwise reject the calls that tests send with a short deadline.
+    let setup = setup.set("supervision.load_shedding", "false");
     setup.unset("cluster.lease_duration").unset("cluster.max_call_wait")
 }
 

@@ -101,7 +101,8 @@ async fn placement_changes_threads_without_restart() {
 #[tokio::test]
 async fn overloaded_threads_refuse_calls_before_they_run() {
     for register in [(|it| it) as fn(Module) -> Module, |it| it.budget(Budget::new().threads(1))] {
-        let fixture = SupervisionFixture::start(nodes(1), register, |_| {}).await;
+        let setup = nodes(1).unset("supervision.load_shedding");
+        let fixture = SupervisionFixture::start(setup, register, |_| {}).await;
         // The clients run on their own thread, and submit two seconds of work with a one-second deadline.
         let address = fixture.node("n1").ingress_address();
         let clients = move || {
