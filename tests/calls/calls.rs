@@ -183,9 +183,11 @@ async fn request_stream_ends_with_call_even_if_module_keeps_it() {
         request.set_timeout(limit);
         match client.bidi(request).await {
             Ok(responses) => break (asks, responses.into_inner()),
-            // On a busy machine, the deadline can pass before the headers arrive.
-            Err(status) => assert!(limit < Duration::from_secs(4), "{status:?}"),
+            // On a busy machine, the deadline can pass before the headers arrive, or the node can shed the call.
+            Err(late) if matches!(late.code(), Code::DeadlineExceeded | Code::Cancelled | Code::ResourceExhausted) => {}
+            Err(status) => panic!("{status:?}"),
         }
+        assert!(limit < Duration::from_secs(4), "expected the headers within {limit:?}");
         limit *= 2;
     };
     assert_eq!(responses.next().await.unwrap().unwrap_err().code(), Code::DeadlineExceeded);

@@ -506,7 +506,7 @@ fn within<T>(message: T, limit: Duration) -> Request<T> {
     request
 }
 
-/// Opens a stream with a deadline, reads at least `count` responses, and returns the error that ends the stream.
+/// Opens a stream with a deadline, reads exactly `count` responses, and returns the error that ends the stream.
 ///
 /// On a busy machine, the deadline can pass before the responses arrive. The call is then repeated with a later one.
 async fn error_after(
@@ -520,7 +520,8 @@ async fn error_after(
                 let mut responses: Vec<_> = responses.into_inner().collect().await;
                 let status = responses.pop().expect("an error").unwrap_err();
                 assert!(responses.iter().all(Result::is_ok), "the stream continued after an error");
-                if responses.len() >= count {
+                assert!(responses.len() <= count, "expected {count} responses, got {}", responses.len());
+                if responses.len() == count {
                     return status;
                 }
                 status
@@ -564,8 +565,24 @@ async fn deadline_ends_the_call_for_caller_and_module() {
 async fn a_stream_that_never_pauses_ends_at_its_deadline() {
     everywhere(async |fixture| {
         let endless = Ask { count: u32::MAX, payload: Vec::new(), ..ask(Deed::Unspecified) };
-        let open = async |limit| fixture.kinds.server_stream(within(endless.clone(), limit)).await;
-        assert_eq!(error_after(0, Duration::from_millis(500), open).await.code(), Code::DeadlineExceeded);
+        let mut limit = Duration::from_millis(500);
+        let mut responses = loop {
+            match fixture.kinds.server_stream(within(endless.clone(), limit)).await {
+                Ok(responses) => break responses.into_inner(),
+                // All nodes share this thread and the stream keeps it busy, so the deadline can pass before the headers
+                // arrive.
+                Err(late) if matches!(late.code(), Code::DeadlineExceeded | Code::Cancelled) => limit *= 2,
+                Err(status) => panic!("{status:?}"),
+            }
+            assert!(limit <= Duration::from_secs(4), "the stream is starving its own headers");
+        };
+        let status = loop {
+            if let Err(status) = responses.next().await.unwrap() {
+                break status;
+            }
+        };
+        assert_eq!(status.code(), Code::DeadlineExceeded);
+        drop(responses);
         fixture.seen().running(0).await;
     })
     .await;
