@@ -491,8 +491,6 @@ pub(crate) struct StateReceiver {
     pub(crate) move_id: u64,
     pub(crate) me: Incarnation,
     pub(crate) from: NodeId,
-    /// Address of the source node.
-    pub(crate) address: SocketAddr,
     pub(crate) trust: NodeTls,
     pub(crate) state: Option<ErasedState>,
     /// Number of bytes received so far.
@@ -501,8 +499,8 @@ pub(crate) struct StateReceiver {
 }
 
 impl StateReceiver {
-    /// Receives the state and waits for the source to release the module. Returns the size of the state in bytes, along
-    /// with the release.
+    /// Receives the state from the source at `address`, and waits for it to release the module. Returns the size of the
+    /// state in bytes, along with the release.
     ///
     /// Sends [`MoveEvent::Copied`] once everything that can be copied while the source is still serving has arrived.
     ///
@@ -512,20 +510,20 @@ impl StateReceiver {
     ///
     /// # Cancel safety
     /// Dropping the future leaves the instance with partial state, so the instance must not serve afterwards.
-    pub(crate) async fn take(&self) -> Result<(u64, Release), ReceiveError> {
-        let (digest, bytes, released) = self.receive_state().await?;
+    pub(crate) async fn take(&self, address: SocketAddr) -> Result<(u64, Release), ReceiveError> {
+        let (digest, bytes, released) = self.receive_state(address).await?;
         let released = match released {
             Some(released) => released,
-            None => self.retry_release(&digest).await?,
+            None => self.retry_release(address, &digest).await?,
         };
         Ok((bytes, Release { waited: Duration::from_micros(released.waited_us), cancelled: released.cancelled }))
     }
 
     /// Repeats the release request until it succeeds or times out, in case the first response was lost.
-    async fn retry_release(&self, digest: &str) -> Result<Released, Status> {
+    async fn retry_release(&self, address: SocketAddr, digest: &str) -> Result<Released, Status> {
         let asking = async {
             loop {
-                match self.request_release(digest).await {
+                match self.request_release(address, digest).await {
                     Ok(released) => return Ok(released),
                     Err(status) if is_move_over(&status) => return Err(status),
                     Err(status) => {
@@ -558,9 +556,10 @@ impl StateReceiver {
 
     async fn open(
         &self,
+        address: SocketAddr,
         installed: &str,
     ) -> Result<(mpsc::Sender<TransferRequest>, Streaming<TransferResponse>), Status> {
-        let mut client = connect(&self.trust, &self.from, self.address).await?;
+        let mut client = connect(&self.trust, &self.from, address).await?;
         let (to, requests) = mpsc::channel(2);
         // This cannot fail, because the channel was just created.
         let _ = to.try_send(self.begin(installed));
@@ -570,8 +569,8 @@ impl StateReceiver {
 
     /// Receives the state and returns its digest, its size, and the release. The release is `None` if it was lost in
     /// transit.
-    async fn receive_state(&self) -> Result<(String, u64, Option<Released>), ReceiveError> {
-        let (to, mut responses) = self.open("").await?;
+    async fn receive_state(&self, address: SocketAddr) -> Result<(String, u64, Option<Released>), ReceiveError> {
+        let (to, mut responses) = self.open(address, "").await?;
         let mut checksum = Checksum::default();
         let mut bytes = 0;
         loop {
@@ -669,8 +668,8 @@ impl StateReceiver {
         }
     }
 
-    async fn request_release(&self, digest: &str) -> Result<Released, Status> {
-        let (_to, mut responses) = self.open(digest).await?;
+    async fn request_release(&self, address: SocketAddr, digest: &str) -> Result<Released, Status> {
+        let (_to, mut responses) = self.open(address, digest).await?;
         match responses.message().await?.and_then(|response| response.step) {
             Some(Step::Released(released)) => Ok(released),
             _ => Err(unexpected_message()),
@@ -727,13 +726,12 @@ mod tests {
             move_id: 7,
             me,
             from: NodeId::parse("a").unwrap(),
-            address,
             trust: NodeTls::default(),
             state: None,
             progress: Arc::default(),
             limit: 1 << 20,
         };
-        let mut taken = pin!(receiver.take());
+        let mut taken = pin!(receiver.take(address));
         tokio::select! {
             taken = &mut taken => panic!("{taken:?}"),
             event = received.recv() => assert!(matches!(event, Some(MoveEvent::Copied { .. })), "{event:?}"),

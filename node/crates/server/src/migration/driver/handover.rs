@@ -2,7 +2,9 @@
 
 use std::{
     collections::BTreeMap,
+    net::SocketAddr,
     sync::{Arc, atomic::Ordering},
+    time::Duration,
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
@@ -22,23 +24,30 @@ use outpost_proto::{
     text::with_causes,
 };
 use tokio::{
-    sync::OwnedSemaphorePermit,
+    sync::{OwnedSemaphorePermit, watch},
     time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{CANCEL_GRACE_PERIOD, ClosedGate, ModuleDriver, OpenParams, instance::Instance};
+use super::{CANCEL_GRACE_PERIOD, ClosedGate, Members, ModuleDriver, OpenParams, instance::Instance};
 use crate::migration::transfer::{MoveOffer, ReceiveError, StateReceiver};
+
+/// How long to wait for gossip about a move's source. A node that has just joined can see the move in the log first.
+const GOSSIP_TIMEOUT: Duration = Duration::from_secs(3);
+
+async fn address_of(node: Incarnation, mut members: watch::Receiver<Arc<Members>>) -> Option<SocketAddr> {
+    let address = |members: &Members| {
+        members.get(&node.node).filter(|member| member.generation == node.generation).map(|member| member.address)
+    };
+    let found = timeout(GOSSIP_TIMEOUT, members.wait_for(|members| address(members).is_some())).await;
+    let members = found.ok()?.ok()?;
+    address(&members)
+}
 
 impl ModuleDriver {
     /// Spawns a job that transfers the module's state from the move's source into instance `id`.
     pub(super) fn fill(&mut self, module: ModuleName, id: InstanceId, move_id: u64, from: &Incarnation) {
         let Some(instance) = self.instances.get(&id) else { return };
-        let source = self.members.borrow().get(&from.node).cloned();
-        let Some(source) = source.filter(|member| member.generation == from.generation) else {
-            let error = format!("no address known for source node `{}`", from.node);
-            return self.spawn_job(module.clone(), id, async move { MoveEvent::Lost { module, id, error } });
-        };
         let receiver = StateReceiver {
             cluster: self.state.borrow().cluster.clone(),
             module: module.clone(),
@@ -47,17 +56,21 @@ impl ModuleDriver {
             move_id,
             me: self.deps.me.clone(),
             from: from.node.clone(),
-            address: source.address,
             trust: self.deps.trust.clone(),
             state: instance.running.state.clone(),
             progress: Arc::clone(&instance.received_bytes),
             limit: self.deps.max_state,
         };
         let transfers = module.is_shard().then(|| Arc::clone(&self.transfers).acquire_owned());
+        let address = address_of(from.clone(), self.members.clone());
         self.spawn_job(module.clone(), id, async move {
+            let Some(address) = address.await else {
+                let error = format!("no address known for source node `{}`", receiver.from);
+                return MoveEvent::Lost { module, id, error };
+            };
             let _permit = futures_util::future::OptionFuture::from(transfers).await;
             let started_at = Instant::now();
-            match receiver.take().await {
+            match receiver.take(address).await {
                 Ok((bytes, release)) => {
                     let elapsed_ms = started_at.elapsed().as_millis() as u64;
                     tracing::debug!(%module, move_id, bytes, elapsed_ms, "received module from source");
