@@ -4,6 +4,8 @@
 Builds each project from an empty target folder, and then rebuilds it after one-line edits. The results are CPU times,
 which depend little on the number of cores. Downloads are not included.
 
+Then compares the rebuild after adding a method to a Rust service with that after adding one to a .proto file.
+
 examples:
   benches/build.py
   benches/build.py --checkout . --checkout ../outpost-main
@@ -77,9 +79,35 @@ def measure(projects, edits):
             project.rebuilds.append(seconds)
 
 
-def create_project(project, checkout, cli):
+def insert_before(path, marker, text):
+    source = path.read_text()
+    if source.count(marker) != 1:
+        sys.exit(f"error: {path} must contain `{marker}` once")
+    path.write_text(source.replace(marker, text + marker))
+
+
+def compare_new_methods(rust, checkout, cli, edits):
+    proto = Project("proto", rust.directory.with_name("proto"), rust.flags)
+    create_project(proto.directory, checkout, cli, "--proto")
+    # Most dependencies are the same, and this project's first build is not measured.
+    shutil.copytree(rust.directory / "target", proto.directory / "target")
+    subprocess.run(["cargo", "fetch", "--quiet"], cwd=proto.directory, check=True)
+    build(proto)
+    ratios = []
+    for n in range(edits):
+        method = f"pub async fn set{n}(&self, count: &mut Entity<Count>) -> u32 {{ count.value = {n}; count.value }}\n"
+        insert_before(rust.directory / "src/counter.rs", "/// Returns the current value.", method)
+        parameters = "&self, count: &mut Entity<Count>, _: Name"
+        method = f"async fn set{n}({parameters}) -> Result<Count, Status> {{ count.value = {n}; Ok(**count) }}\n"
+        insert_before(proto.directory / "src/counter.rs", "async fn get(", method)
+        insert_before(proto.directory / "proto/app.proto", "rpc Get(", f"rpc Set{n}(Name) returns (Count);\n")
+        ratios.append(build(rust)[0] / build(proto)[0])
+    print(f"{rust.name}: rebuild after adding a method {statistics.median(ratios):.2f}x that with a .proto file")
+
+
+def create_project(project, checkout, cli, *options):
     program = [cli.resolve()] if cli else ["cargo", "run", "--quiet", "--package", "outpost-cli", "--"]
-    command = [*program, "new", project, "--checkout", checkout]
+    command = [*program, "new", project, "--checkout", checkout, *options]
     subprocess.run(command, cwd=checkout, stdout=subprocess.DEVNULL, check=True)
 
 
@@ -112,6 +140,7 @@ def main():
         measure(projects, args.edits)
         for project in projects:
             print_row(project, plain)
+        compare_new_methods(projects[1], Path(projects[1].name), args.cli, args.edits)
 
 
 if __name__ == "__main__":

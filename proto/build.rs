@@ -17,6 +17,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         println!("cargo:rerun-if-changed={file}");
     }
     let descriptors = protox::compile(files, ["proto"])?;
+    let out_dir = std::env::var("OUT_DIR")?;
+    let mut options = protox::Compiler::new(["proto"])?;
+    options.include_imports(true).open_file("outpost/v1/options.proto")?;
+    fs::write(Path::new(&out_dir).join("options.bin"), options.encode_file_descriptor_set())?;
     let has_grpc = std::env::var_os("CARGO_FEATURE_GRPC").is_some();
     tonic_prost_build::configure()
         .build_client(has_grpc)
@@ -33,7 +37,6 @@ fn main() -> Result<(), Box<dyn Error>> {
         .message_attribute(".outpost.admin", "#[derive(::serde::Serialize)]")
         .compile_fds(descriptors)?;
     if has_grpc {
-        let out_dir = std::env::var("OUT_DIR")?;
         for name in ["outpost.admin.v1.rs", "outpost.cluster.v1.rs"] {
             let path = Path::new(&out_dir).join(name);
             let mut file = syn::parse_file(&fs::read_to_string(&path)?)?;

@@ -12,8 +12,8 @@ use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
-use outpost_json::{Mapping, WriteOptions};
-use outpost_proto::codec::BytesCodec;
+use outpost_json::{JsonText, Mapping, WriteOptions, unwrap_json};
+use outpost_proto::{codec::BytesCodec, signature::is_rust_method};
 use prost_reflect::{MessageDescriptor, MethodDescriptor, ServiceDescriptor};
 use serde_json::json;
 use tokio::{io::AsyncReadExt as _, sync::oneshot, time::Instant};
@@ -66,7 +66,7 @@ pub(crate) async fn run(args: &CallArgs, out: &mut Output) -> Result<(), CliErro
         Some(name) => {
             let method = method_named(&service, &name).inspect_err(|_| hint_at_private_methods(&from))?;
             let input = RequestInput::of(args)?;
-            let requests = send(input, &method).await?;
+            let requests = send(input, args.key.as_deref(), &method).await?;
             call(PreparedCall { channel, metadata, method, requests, args }, out).await
         }
     }
@@ -144,7 +144,12 @@ struct RequestMessages {
     input_error: oneshot::Receiver<CliError>,
 }
 
-async fn send(input: RequestInput, method: &MethodDescriptor) -> Result<RequestMessages, CliError> {
+async fn send(input: RequestInput, key: Option<&str>, method: &MethodDescriptor) -> Result<RequestMessages, CliError> {
+    match (key, takes_key(method)) {
+        (None, true) => return Err(CliError::MissingKey { method: path(method) }),
+        (Some(_), false) => return Err(CliError::UnusedKey { method: path(method) }),
+        _ => {}
+    }
     let (input_error_tx, input_error) = oneshot::channel();
     let parser = MessageParser::new(&method.input());
     let text = match (input, method.is_client_streaming()) {
@@ -169,8 +174,14 @@ async fn send(input: RequestInput, method: &MethodDescriptor) -> Result<RequestM
         }
     };
     // Parse every message before sending any, so that a typo in the last one doesn't leave the call partially applied.
-    let documents = json::split(&text);
-    let messages: Vec<_> = documents.iter().map(|document| parser.parse(document)).collect::<Result<_, _>>()?;
+    let mut messages = Vec::new();
+    for document in json::split(&text) {
+        if is_rust_method(method) {
+            messages.push(json::rust_request(key.unwrap_or_default(), &document)?);
+        } else {
+            messages.push(parser.parse(&document)?);
+        }
+    }
     if !method.is_client_streaming() && messages.len() != 1 {
         return Err(CliError::OneMessage { method: path(method), count: messages.len() });
     }
@@ -305,7 +316,8 @@ async fn responses(
         grpc.streaming(request.map(|messages| messages.map(Bytes::from)), uri, BytesCodec).await?.into_inner();
     let mut count = 0_usize;
     while let Some(message) = responses.message().await? {
-        let text = mapping.write(&message, options).map_err(CliError::NotJson)?;
+        let text = if is_rust_method(method) { rust_response(&message) } else { mapping.write(&message, options) };
+        let text = text.map_err(CliError::NotJson)?;
         for omitted in &text.omitted {
             let _ = writeln!(
                 io::stderr(),
@@ -323,6 +335,10 @@ async fn responses(
         return Err(CliError::NoResponse { method: path(method) }.into());
     }
     Ok(())
+}
+
+fn rust_response(message: &[u8]) -> Result<JsonText, String> {
+    Ok(JsonText { json: String::from_utf8_lossy(unwrap_json(message)?).into_owned(), omitted: Vec::new() })
 }
 
 /// Returns the method's full name, such as `shop.v1.Cart/Add`.
@@ -377,6 +393,13 @@ async fn explain(service: &ServiceDescriptor, output: CallOutput, out: &mut Outp
     for method in service.methods() {
         match output {
             CallOutput::Json => out.print(&as_json(&method).to_string()).await?,
+            // The comment of a Rust method ends with its signature and an example.
+            CallOutput::Pretty if is_rust_method(&method) => {
+                out.print(&path(&method)).await?;
+                for line in comment(&method).lines().filter(|line| !line.trim().is_empty()) {
+                    out.print(&format!(" {}", printable(line))).await?;
+                }
+            }
             CallOutput::Pretty => {
                 let path = path(&method);
                 let example = json::example(&method.input());
@@ -395,6 +418,19 @@ async fn explain(service: &ServiceDescriptor, output: CallOutput, out: &mut Outp
         }
     }
     Ok(())
+}
+
+fn comment(method: &MethodDescriptor) -> String {
+    let file = method.parent_file();
+    let mut locations = file.file_descriptor_proto().source_code_info.iter().flat_map(|info| &info.location);
+    let location = locations.find(|location| location.path == method.path());
+    location.map(|location| location.leading_comments().to_owned()).unwrap_or_default()
+}
+
+/// Returns `true` for a Rust method that has a key. Reflection drops a method's options, but keeps its comment.
+fn takes_key(method: &MethodDescriptor) -> bool {
+    let comment = comment(method);
+    is_rust_method(method) && [",", ")"].iter().any(|end| comment.contains(&format!("`{}(key{end}", method.name())))
 }
 
 fn as_json(method: &MethodDescriptor) -> serde_json::Value {

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use outpost_proto::{compat, descriptors};
+use outpost_proto::{compat, descriptors, signature::is_rust_method};
 use prost_reflect::ServiceDescriptor;
 use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver, IncludeFileResolver};
 use serde_json::json;
@@ -45,8 +45,21 @@ pub(crate) async fn run(args: &CompatArgs, out: &mut Output) -> Result<(), CliEr
             );
         }
     }
+    let unchecked = compat::opaque_types(&new.services);
+    if args.output == DataOutput::Table {
+        for (name, methods) in &unchecked {
+            let methods = Vec::from_iter(methods.iter().map(String::as_str)).join(", ");
+            let _ = writeln!(io::stderr(), "note: cannot see into the type `{name}`, which is used by {methods}");
+        }
+    }
+
     match args.output {
-        DataOutput::Json => out.print_json(&json!({ "compatible": found.is_empty(), "differences": found })).await?,
+        DataOutput::Json => {
+            out.print_json(
+                &json!({ "compatible": found.is_empty(), "differences": found, "unchecked_types": unchecked }),
+            )
+            .await?
+        }
         DataOutput::Table if found.is_empty() => {
             out.print(&format!("compatible: compared {} services\n", old.services.len())).await?;
         }
@@ -101,6 +114,9 @@ async fn services<'a>(text: &'a str, tls: &TlsArgs) -> Result<ProgramVersion<'a>
     };
     if found.is_empty() {
         return Err(CompatError::NoServices(text.to_owned()).into());
+    }
+    if reflected && found.iter().flat_map(ServiceDescriptor::methods).any(|method| is_rust_method(&method)) {
+        return Err(CompatError::ReflectedRustService(text.to_owned()).into());
     }
     Ok(ProgramVersion { text, services: found, reflected })
 }

@@ -48,6 +48,10 @@ pub(crate) enum CliError {
     Json(#[from] ParseJsonError),
     #[error("`{method}` expects exactly one request message, but the input contains {count}")]
     OneMessage { method: String, count: usize },
+    #[error("`{method}` is called for a key; add --key")]
+    MissingKey { method: String },
+    #[error("`{method}` does not take a key outside of its request; remove --key")]
+    UnusedKey { method: String },
     #[error(
         "`{method}` expects a stream of request messages; pass them as a JSON argument or with -d, or use `-d -` to \
          read them from stdin"
@@ -151,6 +155,8 @@ impl CliError {
             | Self::Name(_)
             | Self::Json(_)
             | Self::OneMessage { .. }
+            | Self::MissingKey { .. }
+            | Self::UnusedKey { .. }
             | Self::NoMessages { .. }
             | Self::File { .. }
             | Self::Context(_)

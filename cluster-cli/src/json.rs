@@ -1,6 +1,6 @@
 //! Incremental parsing of JSON input into protobuf messages, and pretty-printing of JSON output.
 
-use outpost_json::{Mapping, UnknownNames};
+use outpost_json::{Mapping, UnknownNames, wrap_json};
 use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
 
 /// UTF-8 byte order mark, which some editors write at the start of a file.
@@ -196,6 +196,19 @@ impl MessageParser {
     }
 }
 
+/// Returns the request for a Rust method. Only the syntax of its arguments is checked, since their types are unknown.
+pub(crate) fn rust_request(key: &str, arguments: &JsonDocument) -> Result<Vec<u8>, ParseJsonError> {
+    if let Err(error) = serde_json::from_slice::<serde::de::IgnoredAny>(&arguments.text) {
+        let mut at = arguments.at;
+        at.advance(before(&arguments.text, error.line(), error.column()));
+        let problem = error.to_string().split(" at line ").next().unwrap_or_default().to_owned();
+        return Err(ParseJsonError { at, path: String::new(), problem, fields: None });
+    }
+    let mut request = Vec::new();
+    wrap_json(key.as_bytes(), &arguments.text, &mut request);
+    Ok(request)
+}
+
 /// Returns the part of `text` that precedes a `serde_json` error position.
 ///
 /// `serde_json` measures columns in bytes and includes the last byte that it read.
@@ -215,13 +228,13 @@ fn field_names(message: &MessageDescriptor) -> Vec<String> {
 /// This works on the text directly, because parsing into a `serde_json::Value` would reorder the fields.
 pub(crate) fn indent(json: &str) -> String {
     let mut text = String::with_capacity(json.len() * 2);
-    let mut depth = 0;
+    let mut depth = 0_usize;
     let mut in_string = false;
     let mut chars = json.chars().peekable();
     let new_line = |depth: usize| format!("\n{}", "  ".repeat(depth));
     while let Some(ch) = chars.next() {
         if !in_string && matches!(ch, '}' | ']') {
-            depth -= 1;
+            depth = depth.saturating_sub(1);
             text += &new_line(depth);
         }
         text.push(ch);

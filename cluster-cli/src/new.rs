@@ -1,6 +1,6 @@
 //! The `new` command, which generates a project from the files in `template/`.
 
-use std::{fs, io, path::Path};
+use std::{collections::BTreeMap, fs, io, path::Path};
 
 use serde_json::json;
 
@@ -11,21 +11,30 @@ use crate::{
 };
 
 /// Destination path and contents of each template file.
-const FILES: [(&str, &str); 14] = [
+const FILES: [(&str, &str); 12] = [
     (".dockerignore", concat!(include_str!("../template/gitignore.in"), "/.git\n")),
     (".gitignore", include_str!("../template/gitignore.in")),
     ("Cargo.toml", include_str!("../template/Cargo.toml.in")),
     ("Dockerfile", include_str!("../template/Dockerfile.in")),
     ("README.md", include_str!("../template/README.md.in")),
-    ("build.rs", include_str!("../template/build.rs")),
     ("compose.yaml", include_str!("../template/compose.yaml.in")),
     ("kubernetes.yaml", include_str!("../template/kubernetes.yaml.in")),
-    ("proto/app.proto", include_str!("../template/proto/app.proto")),
     ("src/counter.rs", include_str!("../template/src/counter.rs")),
     ("src/main.rs", include_str!("../template/src/main.rs")),
     ("src/page.html", include_str!("../template/src/page.html")),
     ("src/site.rs", include_str!("../template/src/site.rs")),
     ("src/tests.rs", include_str!("../template/src/tests.rs")),
+];
+
+/// The files that `--proto` adds or replaces.
+const PROTO_FILES: [(&str, &str); 7] = [
+    ("Cargo.toml", include_str!("../template/proto/Cargo.toml.in")),
+    ("build.rs", include_str!("../template/proto/build.rs")),
+    ("proto/app.proto", include_str!("../template/proto/app.proto")),
+    ("src/counter.rs", include_str!("../template/proto/counter.rs")),
+    ("src/main.rs", include_str!("../template/proto/main.rs")),
+    ("src/site.rs", include_str!("../template/proto/site.rs")),
+    ("src/tests.rs", include_str!("../template/proto/tests.rs")),
 ];
 
 /// Directories of the crates that a generated project depends on, relative to the Outpost checkout.
@@ -35,7 +44,7 @@ const CRATES: [&str; 3] = ["node", "proto/codegen", "testkit"];
 const RESERVED: [&str; 10] =
     ["build", "deps", "examples", "incremental", "axum", "outpost", "prost", "serde", "tokio", "tonic"];
 /// Outpost packages that end up in the project's dependency graph, without their `outpost-` prefix.
-const PACKAGES: [&str; 7] = ["build", "identity", "json", "placement", "proto", "rs", "testkit"];
+const PACKAGES: [&str; 8] = ["build", "identity", "json", "macros", "placement", "proto", "rs", "testkit"];
 
 /// Whether Outpost is available on crates.io. The workspace's `repository` field is only set once it is published.
 const IS_PUBLISHED: bool = !env!("CARGO_PKG_REPOSITORY").is_empty();
@@ -58,7 +67,11 @@ pub(crate) async fn run(args: &NewArgs, out: &mut Output) -> Result<(), CliError
     if dir.symlink_metadata().is_ok() {
         return Err(NewProjectError::Exists(dir.clone()).into());
     }
-    write(dir, name, &source).map_err(|error| NewProjectError::Write { path: dir.clone(), error })?;
+    let mut files = BTreeMap::from(FILES);
+    if args.proto {
+        files.extend(PROTO_FILES);
+    }
+    write(dir, name, &files, &source).map_err(|error| NewProjectError::Write { path: dir.clone(), error })?;
     let dir = dir.display();
     out.print(&format!(
         "created project `{name}` in {dir}. The first build will take a few minutes. Next steps:\n\n  cd {dir}\n  \
@@ -87,13 +100,13 @@ fn name_of(dir: &Path) -> Result<&str, NewProjectError> {
 }
 
 /// Writes the project to a temporary directory and renames it into place, so that a failure leaves nothing behind.
-fn write(dir: &Path, name: &str, source: &DependencySource) -> io::Result<()> {
+fn write(dir: &Path, name: &str, files: &BTreeMap<&str, &str>, source: &DependencySource) -> io::Result<()> {
     let dir = std::path::absolute(dir)?;
     let parent = dir.parent().unwrap_or(&dir);
     fs::create_dir_all(parent)?;
     let staging = tempfile::tempdir_in(parent)?;
     let project = staging.path().join(name);
-    for (path, text) in FILES {
+    for (path, text) in files {
         let path = project.join(path);
         fs::create_dir_all(path.parent().unwrap_or(&project))?;
         fs::write(path, fill(text, name, source))?;

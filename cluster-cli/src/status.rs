@@ -3,7 +3,7 @@
 use std::{error::Error, fmt, io};
 
 use outpost_json::{Mapping, WriteOptions};
-use outpost_proto::codes::name;
+use outpost_proto::{codes::name, v1::Refusal};
 use prost::Message as _;
 use prost_reflect::DescriptorPool;
 use tonic::{Code, Status};
@@ -105,6 +105,11 @@ fn details(bytes: &[u8], types: Option<&DescriptorPool>) -> Vec<String> {
     let _ = pool.decode_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET);
     let rendered = status.details.into_iter().map(|detail| {
         let name = detail.type_url.rsplit('/').next().unwrap_or_default();
+        if name == "outpost.v1.Refusal"
+            && let Ok(refusal) = Refusal::decode(&*detail.value)
+        {
+            return format!("refusal: {}", refusal.json);
+        }
         let json = pool
             .get_message_by_name(name)
             .and_then(|descriptor| Mapping::new(&descriptor).write(&detail.value, WriteOptions::default()).ok());

@@ -5,6 +5,7 @@ use std::{
     sync::Arc,
 };
 
+use outpost_proto::signature::Signature;
 use prost::Message as _;
 use prost_reflect::{DescriptorPool, MethodDescriptor};
 use prost_types::{Any, method_options::IdempotencyLevel};
@@ -74,6 +75,7 @@ impl JsonApi {
             streams_responses: descriptor.is_server_streaming(),
             is_safe: options.is_some_and(|it| it.idempotency_level() == IdempotencyLevel::NoSideEffects),
             has_entity: !is_keyless && entities.is_some_and(|(_, value)| value.as_bool() == Some(true)),
+            signature: Signature::of(descriptor),
         });
         let url = |rule: &HttpRule| (rule.verb.clone(), rule.template.segments.clone(), rule.template.verb.clone());
         for (binding, option) in http_rule::options(descriptor).iter().enumerate() {
@@ -99,6 +101,21 @@ impl JsonApi {
     /// Looks up a method by its gRPC path.
     pub fn method(&self, path: &str) -> Option<&Arc<JsonMethod>> {
         self.methods.get(path)
+    }
+
+    /// Looks up the Rust method for a URL such as `/Counter/add/ada`, in which the key follows the method.
+    pub fn rust_method(&self, path: &str) -> Option<&Arc<JsonMethod>> {
+        let end = path.match_indices('/').nth(2).map_or(path.len(), |(index, _)| index);
+        let (path, key) = path.split_at(end);
+        self.methods
+            .get(path)
+            .filter(|method| method.has_key_in_url() || (method.signature.is_some() && key.is_empty()))
+    }
+
+    /// Returns `true` if the first segment of `path` is a service that is defined in Rust.
+    pub fn is_rust_service(&self, path: &str) -> bool {
+        let service = path.split('/').nth(1);
+        self.methods.values().any(|method| method.signature.is_some() && method.path.split('/').nth(1) == service)
     }
 
     /// Finds the HTTP rule that matches a request.

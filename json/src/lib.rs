@@ -8,13 +8,15 @@
 //!                        ├─▶ writer: wire bytes ─▶ JSON
 //!                        └─▶ api: methods and their `google.api.http` rules ─▶ openapi
 //! ```
-//! The JSON format follows the standard protobuf mapping: <https://protobuf.dev/programming-guides/json/>.
+//! The JSON format follows the standard protobuf mapping: <https://protobuf.dev/programming-guides/json/>. A method that
+//! is defined in Rust needs no mapping, because its messages carry JSON in an envelope.
 //!
 //! **Invariant:** messages are never materialized in memory. Both directions convert bytes to bytes in a single pass.
 
 mod api;
 mod code;
 mod comments;
+mod envelope;
 mod error;
 mod field_mask;
 mod http_body;
@@ -36,6 +38,7 @@ mod writer;
 pub use api::JsonApi;
 pub use code::CODE_NAMES;
 pub use comments::Comments;
+pub use envelope::{unwrap_json, wrap_json};
 pub use error::ReadError;
 pub use http_body::HttpBody;
 pub use http_rule::HttpRule;

@@ -4,11 +4,14 @@
 //! omits streaming methods, Connect `GET` requests and paths containing `**`, none of which OpenAPI can express.
 //! Map-typed query parameters are also omitted because generators encode them inconsistently.
 
+mod rust_types;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
+use outpost_proto::signature::Signature;
 use serde_json::{Map, Value, json};
 
 use crate::{
@@ -55,7 +58,10 @@ pub fn openapi(
     }
     let methods = || api.methods.values().filter(|method| is_listed(method));
     for method in methods() {
-        document.connect(method);
+        match &method.signature {
+            Some(signature) => document.rust_method(method, signature),
+            None => document.connect(method),
+        }
     }
     let services: BTreeSet<&str> = methods().map(|method| names(method).0).collect();
     let tags: Vec<_> =
@@ -180,6 +186,31 @@ impl<'s> OpenApiBuilder<'s> {
         }
         post["requestBody"] = json!({"required": true, "content": request});
         self.paths[&method.path]["post"] = post;
+    }
+
+    fn rust_method(&mut self, method: &JsonMethod, signature: &Signature) {
+        let (service, _) = names(method);
+        self.components.entry(CONNECT_ERROR).or_insert_with(connect_error);
+        let response = rust_types::add(&signature.response, service, &mut self.components);
+        let mut post = self.operation(method, &content(JSON, &response), CONNECT_ERROR);
+        if let Some(refusal) = &signature.refusal {
+            let mut error = connect_error();
+            error["properties"]["refusal"] = rust_types::add(refusal, service, &mut self.components);
+            post["responses"]["4XX"] =
+                json!({"description": "The call was refused.", "content": content(JSON, &error)});
+        }
+        let arguments = rust_types::add(&signature.arguments, service, &mut self.components);
+        post["requestBody"] = json!({"required": signature.requires_arguments(), "content": content(JSON, &arguments)});
+
+        let mut path = method.path.clone();
+        let mut parameters = Vec::new();
+        if signature.has_key {
+            path += "/{key}";
+            parameters.push(json!({"name": "key", "in": "path", "required": true, "schema": {"type": "string"}}));
+        }
+        parameters.extend(idempotency_key(method));
+        post["parameters"] = parameters.into();
+        self.paths[path]["post"] = post;
     }
 
     fn comment(&self, message: &Message, field: &Field) -> Option<&'s str> {

@@ -2,6 +2,7 @@
 
 mod check;
 mod command;
+mod descriptors;
 mod log;
 mod openapi;
 mod store_schema;
@@ -65,6 +66,7 @@ Examples:
   APP modules --callers-of cart           # List the modules that depend on `cart`
   APP check                               # Check the modules against architecture.toml
   APP openapi > openapi.json              # Generate an OpenAPI document for the JSON API
+  APP descriptors > v1.binpb              # Save the API, for `outpost cluster check-compat`
   APP store-schema --grant app            # Print the SQL that sets up PostgreSQL for a role
   APP config                              # Show the effective settings and where they were set
 
@@ -88,6 +90,8 @@ enum BuiltinCommand {
     Check(check::ArchitectureCheckArgs),
     /// Print an OpenAPI 3.1 document for the public JSON API.
     Openapi,
+    /// Write the services as a binary `FileDescriptorSet`, including the types of Rust services.
+    Descriptors,
     /// Print the SQL that creates or migrates the store's tables in PostgreSQL.
     StoreSchema(store_schema::StoreSchemaArgs),
     /// Show the effective settings and where each one was set.
@@ -217,7 +221,7 @@ impl App {
     /// To start a node on an existing runtime instead, use [`App::start`].
     ///
     /// Without a subcommand, the application runs its modules until it receives SIGTERM or Ctrl-C. The `modules`,
-    /// `check`, `openapi`, `store-schema` and `config` subcommands print their output and exit. Run the application
+    /// `check`, `openapi`, `descriptors`, `store-schema` and `config` subcommands print their output and exit. Run the application
     /// with `--help` for all options and exit codes.
     #[must_use]
     pub fn main(self) -> ExitCode {
@@ -274,6 +278,7 @@ impl App {
                 let printed = openapi::run(&self, &program, &self.load(&sources)?.settings);
                 Ok(printed.unwrap_or_else(|error| usage_error(&self.name, &error)))
             }
+            BuiltinCommand::Descriptors => Ok(descriptors::run(&self)),
             BuiltinCommand::StoreSchema(args) => Ok(store_schema::run(&args)),
             BuiltinCommand::Config { output } => {
                 let loaded = self.load(&sources)?;

@@ -1,8 +1,8 @@
-//! A framework for building modular monoliths out of gRPC services.
+//! A framework for building modular monoliths that can scale out into a cluster.
 //!
-//! With Outpost, you write a single Rust program made up of modules, each of which is a set of [tonic] services or an
-//! HTTP router. Run it as one process, and calls between modules are plain function calls. Run it on several nodes, and
-//! you can move modules between them at runtime, without changing any code.
+//! With Outpost, you write a single Rust program made up of modules, each of which has [Rust services](macro@service),
+//! [tonic] services or an HTTP router. Run it as one process, and calls between modules are plain function calls. Run it
+//! on several nodes, and you can move modules between them at runtime, without changing any code.
 //!
 //! Outpost provides:
 //!
@@ -24,54 +24,25 @@
 //! The following is a complete program that stores a durable counter for each name. You can generate a similar project
 //! with `outpost new NAME`.
 //!
-//! First, define the service in a `.proto` file and compile it by calling `outpost_build::compile` from `build.rs`:
-//!
-//! ```proto
-//! syntax = "proto3";
-//! package app.v1;
-//! import "outpost/v1/options.proto";
-//!
-//! service Counter {
-//!   option (outpost.v1.key) = "name";
-//!   option (outpost.v1.entities) = true;
-//!
-//!   rpc Get(Name) returns (Count) { option idempotency_level = NO_SIDE_EFFECTS; }
-//!   rpc Add(Name) returns (Count);
-//! }
-//!
-//! message Name { string name = 1; }
-//! message Count { uint32 value = 1; }
-//! ```
-//!
-//! Then implement the service. Each counter is an entity, so its value survives both moves and crashes:
-//!
 //! ```no_run
 //! use outpost::prelude::*;
-//! use v1::{Count, KeyedCounter, Name};
-//!
-//! # use outpost_docs::v1;
-//! # #[cfg(any())]
-//! mod v1 {
-//!     tonic::include_proto!("app.v1");
-//! }
 //!
 //! struct Counter;
 //!
-//! impl KeyedCounter for Counter {
-//!     type State = Count;
-//!
-//!     async fn get(&self, count: &Entity<Count>, _: Name) -> Result<Count, Status> {
-//!         Ok(**count)
+//! #[outpost::service]
+//! impl Counter {
+//!     pub async fn get(&self, count: &Entity<u64>) -> u64 {
+//!         **count
 //!     }
 //!
-//!     async fn add(&self, count: &mut Entity<Count>, _: Name) -> Result<Count, Status> {
-//!         count.value += 1;
-//!         Ok(**count)
+//!     pub async fn add(&self, count: &mut Entity<u64>, amount: u64) -> u64 {
+//!         **count = count.saturating_add(amount);
+//!         **count
 //!     }
 //! }
 //!
 //! fn main() -> std::process::ExitCode {
-//!     let counter = Module::entities("counter", || Counter).public_methods(["Get", "Add"]);
+//!     let counter = Module::entities("counter", || Counter).public_methods(["get", "add"]);
 //!     App::new("app", "1.0.0").add(counter).main()
 //! }
 //! ```
@@ -84,7 +55,7 @@
 //! | Term | Description | See |
 //! |---|---|---|
 //! | Application | A set of modules, together with a command-line interface | [`App`] |
-//! | Module | A named unit of placement, with a factory that builds tonic services or a router | [`Module`] |
+//! | Module | A named unit of placement, with a factory that builds services or a router | [`Module`] |
 //! | Node | A running instance of the application. Every node runs the same program | [`Node`] |
 //! | Handle | A typed client that calls a module wherever it is running | [`Handle`] |
 //! | State | Data that moves with a module. Its class determines what survives a crash | [`State`], [`StateClass`] |
@@ -118,6 +89,7 @@ pub mod codegen;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
+mod macros;
 #[cfg(feature = "measure")]
 #[doc(hidden)]
 pub mod measure;
@@ -136,6 +108,7 @@ pub mod simulation {
     pub use outpost_sqlite::simulated::*;
 }
 
+pub use macros::{Dependencies, Event, Refusal, service};
 pub use module::Module;
 #[doc(hidden)]
 pub use node::testing;
@@ -145,7 +118,7 @@ pub use outpost_call::broadcast::inbox::Gap;
 pub use outpost_call::call::receivers::{Receivers, Receives};
 pub use outpost_call::call::{channel::Channel, handle::Handle, stream::Streaming};
 pub use outpost_call::context::error_marks::{commit_anyway, retry_after};
-pub use outpost_call::context::{caller::Caller, deadline::remaining, trace::Trace};
+pub use outpost_call::context::{caller::Caller, deadline::remaining, trace::Trace, wire::Event};
 pub use outpost_call::observe::{
     app_metrics::Metrics,
     interceptor::{CallInfo, Interceptor},
@@ -165,6 +138,13 @@ pub use outpost_module::delivery::{
     cron::{Cron, ParseCronError},
     jobs::Job,
 };
+pub use outpost_module::service::{
+    envelope::MethodArgs,
+    error::{Error, Result},
+    metadata::CallMetadata,
+    refusal::{Refusal, ServiceError},
+    server::RustServer,
+};
 pub use outpost_module::state::snapshot::{SerdeState, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};
 pub use outpost_module::{
     Arguments, Broadcast, Budget, Config, Context, Factory, Parameter, ProgramError, Rate, Resource, RestartPolicy,
@@ -177,6 +157,7 @@ pub use outpost_proto::{
 pub use outpost_security::TrustError;
 /// Re-export of the metrics library used by [`Metrics`].
 pub use prometheus_client;
+pub use tonic::{Code, Status};
 pub use trace_layer::trace_layer;
 
 /// The items that most modules use, for importing with `use outpost::prelude::*;`.
@@ -184,8 +165,8 @@ pub mod prelude {
     pub use tonic::Status;
 
     pub use crate::{
-        App, Broadcast, Collection, Config, Context, Cron, Entity, Index, JobQueue, Module, Outbox, Outcome, Queries,
-        Reply, Shards, StateClass, Topic, WithServices, web,
+        App, Broadcast, Collection, Config, Context, Cron, Dependencies, Entity, Handle as _, Index, JobQueue, Module,
+        Outbox, Outcome, Queries, Refusal, Reply, ServiceError, Shards, StateClass, Topic, WithServices, web,
     };
     pub use outpost_core::BoxError;
 }

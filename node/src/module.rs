@@ -18,20 +18,22 @@ mod web;
 
 use std::{any::TypeId, fmt::Debug, sync::Arc};
 
-use outpost_call::{call::handle::Handle, context::web::mount::Mount};
+use outpost_call::call::handle::Handle;
 use outpost_core::debug_fields;
 use outpost_module::{
-    Budget, BuiltService, EntityLimits, ErasedFactory, Factory, Requirements, ServiceSet, Shards, StateClass,
-    StateFactory, StateParameter,
+    Budget, BuiltService, EntityLimits, ErasedFactory, Factory, FactoryInputs, Requirements, ServiceSet, Shards,
+    StateClass, StateFactory, StateParameter,
     builder_call::{BuilderCall, ModuleOption},
     data::DataOptions,
-    factory,
+    factory::{self, Constructor, EventType, IntoServices, ParameterList, Parameters},
     queue_options::{self, QueueOptions},
+    service::definition::{MethodDefinition, ServiceDefinition},
 };
 use outpost_placement::{HostingKind, ReplicaCount};
 
 use program::Dependency;
 use public::Exposure;
+use web::WebOptions;
 
 /// An application module, consisting of a name and a factory that builds the module's services.
 ///
@@ -69,7 +71,8 @@ use public::Exposure;
 /// | State class | [`state`](Module::state), [`stateless`](Module::stateless) | Entities are durable, and a [`State`](crate::State) moves with its module. Other modules stay on their node |
 /// | State versions | [`versions`](Module::versions) | Version 1 only |
 /// | Queries | [`index`](Module::index), [`collection`](Module::collection), [`readable_by`](Module::readable_by) | Only the module itself can list its keys |
-/// | Number of hosts | [`replicated`](Module::replicated), [`on_every_node`](Module::on_every_node) | One |
+/// | Number of hosts | [`replicated`](Module::replicated), [`on_every_node`](Module::on_every_node), [`on_one_node`](Module::on_one_node) | Every node for a router or a Rust service without state, otherwise one |
+/// | HTTP routes | [`routes`](Module::routes), [`at`](Module::at), [`host`](Module::host) | None |
 /// | Sharding | [`sharded`](Module::sharded), [`unsharded`](Module::unsharded) | 16 shards for entities, otherwise not sharded |
 /// | Entity limits | [`idle_timeout`](Module::idle_timeout), [`memory_limit`](Module::memory_limit), [`max_wait`](Module::max_wait), [`max_loads`](Module::max_loads), [`reminder_rate`](Module::reminder_rate), [`store_timeout`](Module::store_timeout) | See each method |
 /// | Resource limits | [`budget`](Module::budget) | Unlimited |
@@ -77,11 +80,17 @@ use public::Exposure;
 pub struct Module {
     pub(crate) name: String,
     pub(crate) services: Vec<String>,
+    /// The services that are defined in Rust.
+    pub(crate) definitions: Vec<&'static ServiceDefinition>,
     pub(crate) depends_on: Vec<Dependency>,
     /// Type ID and type name of each resource that the factory requires.
     pub(crate) resources: Vec<(TypeId, &'static str)>,
     /// Fully qualified names of the events that the module publishes.
     pub(crate) events: Vec<String>,
+    /// The type of each event that the module publishes, broadcasts or subscribes to.
+    event_types: Vec<EventType>,
+    /// Type ID and type name of the `T` in each `Config<T>` parameter.
+    config_types: Vec<(TypeId, &'static str)>,
     /// Whether the module makes one-way calls.
     sends: bool,
     /// The name of the module whose outbox this module dispatches, if any. Used for modules that manage their own
@@ -103,9 +112,11 @@ pub struct Module {
     exposure: Exposure,
     pub(crate) budget: outpost_placement::Budget,
     pub(crate) sharding: Option<Shards>,
-    /// Host and path prefix that the module is mounted at, if it is a web module.
-    pub(crate) mount: Option<Mount>,
-    pub(crate) factory: ErasedFactory,
+    web: WebOptions,
+    /// The factory of the module's services.
+    factory: ErasedFactory,
+    /// The factory of the module's router, if it has one.
+    routes: Option<ErasedFactory>,
 }
 
 impl Module {
@@ -125,10 +136,11 @@ impl Module {
     /// - [`Broadcast`](crate::Broadcast), for in-memory pub/sub.
     /// - [`Resource`](crate::Resource), for a value shared by all modules on a node.
     /// - [`Context`](crate::Context), for background tasks, shutdown signals and the current epoch.
+    /// - A struct of these that derives [`Dependencies`](crate::Dependencies).
     ///
     /// For per-key state that is persisted in the store, use [`Module::entities`].
     ///
-    /// The factory returns a tonic server. To return more than one, combine them with [`services`](crate::services).
+    /// The factory returns a tonic server or a [Rust service](macro@crate::service). To return more than one, combine them with [`services`](crate::services).
     ///
     /// The registration is validated when the application starts. Startup fails if the name is invalid or already in
     /// use, or if the options conflict with each other or with the factory's parameters.
@@ -137,7 +149,65 @@ impl Module {
         F: Factory<P, Output: ServiceSet>,
     {
         let services = F::Output::names().into_iter().map(str::to_owned).collect();
-        Self::of(name, factory, services, ServiceSet::into_built)
+        let mut module = Self::of(name, factory, services, ServiceSet::into_built);
+        for definition in F::Output::definitions() {
+            module.definitions.push(definition);
+            module.descriptors.push(definition.descriptors());
+            let subscriptions = definition.methods.iter().filter_map(|method| method.subscription);
+            module.event_types.extend(subscriptions.map(|subscription| (subscription.event)()));
+        }
+        let is_rust_only = !module.services.is_empty() && module.definitions.len() == module.services.len();
+        if is_rust_only && module.states.is_empty() {
+            module.kind = HostingKind::Replicated(ReplicaCount::Every);
+        }
+        module
+    }
+
+    /// Creates a module from the constructor of a [Rust service](macro@crate::service).
+    ///
+    /// `constructor` takes the same parameters as a [factory](Module::new), and returns the service. It can be async, and
+    /// can return a `Result`. To return several services, combine them with [`services`](crate::services).
+    ///
+    /// Unless the module has a [`State`](crate::State), it runs on every node, and **each node has its own copy of the
+    /// service's fields**. If they hold data that all callers must see, call [`on_one_node`](Module::on_one_node), or keep
+    /// the data in [entities](Module::entities) or in a database.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use outpost::prelude::*;
+    /// # use outpost_docs::tickets::{MailCall, MailHandle};
+    ///
+    /// #[derive(Dependencies)]
+    /// struct Accounts {
+    ///     jobs: JobQueue<MailHandle>,
+    /// }
+    ///
+    /// #[outpost::service]
+    /// impl Accounts {
+    ///     pub async fn sign_up(&self, email: String) -> outpost::Result<()> {
+    ///         Ok(self.jobs.enqueue(MailCall::send(email, "Welcome!".into())).await?)
+    ///     }
+    /// }
+    ///
+    /// let module = Module::service("accounts", |accounts: Accounts| accounts);
+    /// ```
+    pub fn service<C, P, S, K>(name: &str, constructor: C) -> Self
+    where
+        C: Constructor<P, Output = S>,
+        P: Parameters<FactoryInputs> + Send + 'static,
+        S: IntoServices<K>,
+        K: 'static,
+    {
+        let constructor = Arc::new(constructor);
+        Self::new(name, move |parameters: ParameterList<P>| {
+            let constructor = Arc::clone(&constructor);
+            // The node's message size limits only apply to a server that is built inside the future.
+            async move {
+                let services = constructor.construct(parameters.0).into_services();
+                services.await
+            }
+        })
     }
 
     /// Creates a module that only runs background [tasks](crate::Context::supervise) and has no services.
@@ -172,28 +242,52 @@ impl Module {
     ) -> Self {
         let mut requirements = Requirements::default();
         F::declare(&mut requirements);
-        Self {
+        let mut module = Self {
             name: name.to_owned(),
             services,
-            resources: requirements.resources,
-            depends_on: requirements.services.into_iter().map(Dependency::Service).collect(),
-            events: requirements.events,
-            sends: requirements.sends,
+            definitions: Vec::new(),
+            resources: Vec::new(),
+            depends_on: Vec::new(),
+            events: Vec::new(),
+            event_types: Vec::new(),
+            config_types: Vec::new(),
+            sends: false,
             delivers_for: None,
             queues: Vec::new(),
             descriptors: Vec::new(),
             kind: HostingKind::Exclusive,
-            state: requirements.states.first().map(|state| state.parameter.default_class()),
+            state: None,
             versioned: None,
             builder_calls: Vec::new(),
-            states: requirements.states,
-            data: DataOptions { queried: requirements.queried, ..DataOptions::default() },
+            states: Vec::new(),
+            data: DataOptions::default(),
             exposure: Exposure::Private,
             budget: outpost_placement::Budget::default(),
             sharding: None,
-            mount: None,
+            web: WebOptions::default(),
             factory: ErasedFactory::new(factory, requirements.config, into_built),
+            routes: None,
+        };
+        module.require(requirements);
+        module
+    }
+
+    /// Adds what one of the module's factories takes as parameters.
+    fn require(&mut self, requirements: Requirements) {
+        if let Some(state) = requirements.states.first() {
+            if !self.builder_calls.iter().any(|call| call.option == ModuleOption::State) {
+                self.state = Some(state.parameter.default_class());
+            }
+            self.default_to_one_node();
         }
+        self.resources.extend(requirements.resources);
+        self.depends_on.extend(requirements.services.into_iter().map(Dependency::Service));
+        self.events.extend(requirements.events);
+        self.event_types.extend(requirements.event_types);
+        self.config_types.extend(requirements.config_types);
+        self.sends |= requirements.sends;
+        self.states.extend(requirements.states);
+        self.data.queried.extend(requirements.queried);
     }
 
     /// Declares a gRPC service that is implemented outside this application, in any language, and is called through the
@@ -211,6 +305,7 @@ impl Module {
             Err::<factory::NoServices, outpost_core::BoxError>("an external module cannot run on a node".into())
         });
         empty.record_builder_call(ModuleOption::Hosts, "Module::external".to_owned());
+        empty.descriptors.extend(H::descriptors());
         Self { services: vec![H::SERVICE.to_owned()], kind: HostingKind::External, ..empty }
     }
 
@@ -287,7 +382,7 @@ impl Module {
 
     /// Runs the module on a single node at a time.
     ///
-    /// This is the default for all modules except web modules.
+    /// This is the default, except for a web module or a Rust service that has no state.
     #[must_use]
     pub fn on_one_node(mut self) -> Self {
         self.record_builder_call(ModuleOption::Hosts, ".on_one_node()".to_owned());
@@ -308,6 +403,7 @@ impl Module {
         }
         self.record_builder_call(ModuleOption::Shards, format!(".sharded({})", shards.describe()));
         self.sharding = Some(shards);
+        self.default_to_one_node();
         self
     }
 
@@ -343,7 +439,30 @@ impl Module {
     fn declare_state(mut self, class: StateClass, code: String) -> Self {
         self.record_builder_call(ModuleOption::State, code);
         self.state = Some(class);
+        if class != StateClass::None {
+            self.default_to_one_node();
+        }
         self
+    }
+
+    /// Makes the module exclusive, unless the application has chosen its hosts.
+    fn default_to_one_node(&mut self) {
+        if !self.builder_calls.iter().any(|call| call.option == ModuleOption::Hosts) {
+            self.kind = HostingKind::Exclusive;
+        }
+    }
+
+    /// Returns the factory that builds the module's services and its router.
+    pub(crate) fn factory(&self) -> ErasedFactory {
+        match &self.routes {
+            Some(routes) => self.factory.clone().and(routes.clone()),
+            None => self.factory.clone(),
+        }
+    }
+
+    /// Returns the methods of the module's Rust services.
+    pub(crate) fn rust_methods(&self) -> impl Iterator<Item = &'static MethodDefinition> {
+        self.definitions.iter().flat_map(|definition| definition.methods)
     }
 
     fn record_builder_call(&mut self, option: ModuleOption, code: String) {
@@ -385,23 +504,18 @@ impl Module {
     fn option_errors(&self) -> Vec<(&'static str, String)> {
         let state = self.states.first();
         let parameter = state.map(|state| state.parameter);
-        let mut option_errors = self.mount.as_ref().map(Mount::faults).unwrap_or_default();
+        let mut option_errors = self.web_errors();
         option_errors.extend(self.data.errors(self.stored_type()));
         option_errors.extend(queue_options::errors(&self.queues, &self.services));
         if let Err(error) = self.resolve_exposure() {
             option_errors.push((self.exposure.declaration(), error.to_string()));
         }
-        if self.mount.is_none()
-            && self
-                .builder_calls
-                .iter()
-                .any(|it| matches!(it.option, ModuleOption::Host | ModuleOption::Prefix | ModuleOption::Origins))
+        if let Some((id, first)) = self.config_types.first()
+            && let Some((_, second)) = self.config_types.iter().find(|(other, _)| other != id)
         {
-            option_errors.push((
-                "at",
-                "a host, path prefix or allowed origins can only be set on a module created with `Module::web`"
-                    .to_owned(),
-            ));
+            let problem =
+                format!("the module takes both `Config<{first}>` and `Config<{second}>`; merge them into one type");
+            option_errors.push(("Config", problem));
         }
         if let Some((id, name)) = self.versioned
             && state.and_then(|state| state.entity_type) != Some(id)

@@ -207,7 +207,7 @@ impl Node {
 
     /// Returns the broadcast topic for messages of type `M`, for use outside of a module.
     #[must_use]
-    pub fn broadcast<M: prost::Name + Default + 'static>(&self) -> Broadcast<M> {
+    pub fn broadcast<M: crate::Event>(&self) -> Broadcast<M> {
         Broadcast::of(&self.topics)
     }
 

@@ -24,7 +24,6 @@ pub mod overrides;
 pub mod peer;
 mod pool;
 pub mod scheduler;
-pub mod schema;
 mod shards;
 pub mod spec;
 pub mod state;
@@ -34,12 +33,12 @@ pub use assignment::{Assignment, AssignmentChange, AssignmentVersion, Hosting, M
 pub use budget::{Budget, RestartLimit};
 pub use document::{Document, DocumentError, Format};
 pub use interface::Interface;
+pub use outpost_proto::schema::{self, CollectionSchema, StateSchema};
 pub use overrides::{Incompatibility, Override};
 pub use pool::{Autoscaler, PoolSize};
 pub use scheduler::{
     Explanation, MoveLimits, NodeCondition, NodeReport, PlacementProblem, Plan, SchedulingInfo, ShardLoad,
 };
-pub use schema::{CollectionSchema, StateSchema};
 pub use shards::{KeyField, MethodKeys, Sharding};
 pub use spec::{HostingKind, KindName, Pin, ReplicaCount, Spec, StateClass};
 pub use state::{

@@ -17,7 +17,7 @@ use crate::state::Node;
 pub(crate) enum RolloutCheck {
     /// The two versions must be able to call each other.
     Api,
-    /// A retired method must not be removed while deliveries to it are pending.
+    /// A method must not be removed or changed incompatibly while deliveries to it are pending.
     Backlog,
     /// A stateful service must stay in the same module.
     Rename,
@@ -55,6 +55,12 @@ impl Override {
     pub(crate) fn new(check: RolloutCheck, module: &ModuleName, rollout: &[&str]) -> Self {
         let digest = Sha256::digest(rollout.join("\n"));
         Self(format!("{}:{module}:{}", check.name(), HEXLOWER.encode(&digest[..4])))
+    }
+
+    /// Creates the token that allows node `own` to start although it cannot run some stored calls to `method`.
+    pub fn for_stored_calls(module: &ModuleName, method: &str, own: &Node) -> Self {
+        let interface = own.modules.get(module).and_then(|declared| declared.interface.as_deref());
+        Self::new(RolloutCheck::Backlog, module, &[method, &own.version, interface.unwrap_or_default()])
     }
 
     /// Creates the token that allows node `own` to become ready without passing the state check against `owner`.

@@ -400,6 +400,11 @@ pub fn removed_methods(
     removed
 }
 
+/// Returns `true` if a joining node starts a rollout, as opposed to continuing one, restarting or rolling back.
+pub fn is_new_release(state: &State, record: &Node) -> bool {
+    !state.nodes.values().any(|known| known.has_same_program_as(record) || is_older(&record.version, &known.version))
+}
+
 /// Returns an incompatibility for each stateful service that belongs to a different module on the other node.
 ///
 /// State is keyed by module name, so a renamed module would start empty and serve alongside the old one.

@@ -8,6 +8,8 @@
 //! are compatible, with the exception of required fields, but the new version must not rely on an addition until the
 //! old version is no longer running.
 //!
+//! Methods that are defined in Rust are compared by their [signatures](crate::signature), in which names do matter.
+//!
 //! A method can be removed once the old version has marked it as retired, since that version no longer calls it.
 //!
 //! [rules]: https://protobuf.dev/programming-guides/proto3/#updating
@@ -22,7 +24,10 @@ use prost_reflect::{
 };
 use serde::{Serialize, Serializer};
 
-use crate::routing;
+use crate::{
+    routing,
+    signature::{Signature, is_rust_method},
+};
 
 /// A breaking change between two versions of a service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -50,6 +55,8 @@ pub enum Rule {
     MethodStreaming,
     /// A reply method's `reply_to` option changed to a method with incompatible request or response types.
     ReplyTarget,
+    /// The arguments, result or error enum of a Rust method changed incompatibly.
+    Signature,
     /// A field was removed without reserving its number.
     FieldRemoved,
     /// A field's number changed.
@@ -74,6 +81,7 @@ impl fmt::Display for Rule {
             Self::SubscriberOpened => "subscriber-opened",
             Self::MethodStreaming => "method-streaming",
             Self::ReplyTarget => "reply-target",
+            Self::Signature => "signature",
             Self::FieldRemoved => "field-removed",
             Self::FieldNumber => "field-number",
             Self::FieldType => "field-type",
@@ -110,6 +118,28 @@ pub fn compare(old: &[ServiceDescriptor], new: &[ServiceDescriptor]) -> Vec<Diff
     comparison.found.into_iter().collect()
 }
 
+/// Returns the Rust types in `services` that [`compare`] cannot see into, each with the methods that use it.
+#[must_use]
+pub fn opaque_types(services: &[ServiceDescriptor]) -> BTreeMap<String, BTreeSet<String>> {
+    let mut types: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for method in services.iter().flat_map(ServiceDescriptor::methods) {
+        let Some(signature) = Signature::of(&method) else { continue };
+        for name in signature.opaque_types() {
+            types.entry(name.clone()).or_default().insert(path_of(&method));
+        }
+    }
+    types
+}
+
+fn path_of(method: &MethodDescriptor) -> String {
+    format!("{}/{}", method.parent_service().full_name(), method.name())
+}
+
+/// Returns the code that retires a method.
+fn retirement(method: &MethodDescriptor) -> &'static str {
+    if is_rust_method(method) { "`#[retired]`" } else { "`option (outpost.v1.retired) = true;`" }
+}
+
 const INTERNAL: &str = "outpost.v1.internal";
 const RETIRED: &str = "outpost.v1.retired";
 const SUBSCRIBE: &str = "outpost.v1.subscribe";
@@ -134,18 +164,20 @@ impl Comparison {
         let methods: BTreeMap<String, MethodDescriptor> =
             new.methods().map(|method| (method.name().to_owned(), method)).collect();
         for old in old.methods() {
-            let path = format!("{}/{}", old.parent_service().full_name(), old.name());
+            let path = path_of(&old);
             let Some(new) = methods.get(old.name()) else {
                 if !has_option(&old, RETIRED) {
-                    let problem = "method was removed; mark it with `option (outpost.v1.retired) = true;` in an earlier release \
-                         first";
+                    let problem =
+                        format!("method was removed; mark it with {} in an earlier release first", retirement(&old));
                     self.report(&path, Rule::MethodRemoved, problem);
                 }
                 continue;
             };
             if has_option(&old, SUBSCRIBE) && ![SUBSCRIBE, RETIRED, INTERNAL].iter().any(|name| has_option(new, name)) {
-                let problem = "method is no longer a subscriber, so clients would be able to call it; mark it with `option \
-                     (outpost.v1.retired) = true;`";
+                let problem = format!(
+                    "method is no longer a subscriber, so clients would be able to call it; mark it with {}",
+                    retirement(new)
+                );
                 self.report(&path, Rule::SubscriberOpened, problem);
             }
             let kind = |method: &MethodDescriptor| match (method.is_client_streaming(), method.is_server_streaming()) {
@@ -161,6 +193,10 @@ impl Comparison {
                     format!("method changed from {} to {}", kind(&old), kind(new)),
                 );
             }
+            if is_rust_method(&old) || is_rust_method(new) {
+                self.signature(&path, &old, new);
+                continue;
+            }
             self.message(&old.input(), &new.input());
             self.message(&old.output(), &new.output());
             if let Some(old) = routing::reply_target(&old)
@@ -168,6 +204,17 @@ impl Comparison {
             {
                 self.reply_target(&path, &old, &new);
             }
+        }
+    }
+
+    fn signature(&mut self, path: &str, old: &MethodDescriptor, new: &MethodDescriptor) {
+        if old.input().full_name() != new.input().full_name() || is_rust_method(old) != is_rust_method(new) {
+            let problem = "method is defined in another way in each version; add a new method and retire this one";
+            return self.report(path, Rule::Signature, problem);
+        }
+        let (Some(old), Some(new)) = (Signature::of(old), Signature::of(new)) else { return };
+        for problem in old.breaking_changes(&new) {
+            self.report(path, Rule::Signature, problem);
         }
     }
 

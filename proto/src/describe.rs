@@ -20,9 +20,7 @@ pub fn table(modules: &[Module], cycles: &[Cycle]) -> String {
             [] => "-".to_owned(),
             names => names.join(", "),
         };
-        let services =
-            if module.mount.is_empty() { module.services.join("\n") } else { format!("HTTP at {}", module.mount) };
-        let mut row = vec![module.name.clone(), services, public(module), calls];
+        let mut row = vec![module.name.clone(), services(module), public(module), calls];
         if running {
             row.extend([module.state.clone(), module.panics.to_string()]);
         }
@@ -35,16 +33,30 @@ pub fn table(modules: &[Module], cycles: &[Cycle]) -> String {
     text
 }
 
+/// Returns the services that a module has besides its router, which is always listed last.
+fn grpc_services(module: &Module) -> &[String] {
+    let count = module.services.len().saturating_sub(usize::from(!module.mount.is_empty()));
+    &module.services[..count]
+}
+
+fn services(module: &Module) -> String {
+    let mut lines = grpc_services(module).to_vec();
+    if !module.mount.is_empty() {
+        lines.push(format!("HTTP at {}", module.mount));
+    }
+    lines.join("\n")
+}
+
 /// Formats a module's public methods with one line per service, so that they line up with the `SERVICES` column.
 fn public(module: &Module) -> String {
-    if !module.mount.is_empty() {
-        return "all routes".to_owned();
-    }
     let mut lines = Vec::new();
-    for service in &module.services {
+    for service in grpc_services(module) {
         let prefix = format!("/{service}/");
         let methods: Vec<&str> = module.public_methods.iter().filter_map(|path| path.strip_prefix(&prefix)).collect();
         lines.push(if methods.is_empty() { "-".to_owned() } else { methods.join(", ") });
+    }
+    if !module.mount.is_empty() {
+        lines.push("all routes".to_owned());
     }
     if lines.is_empty() { "-".to_owned() } else { lines.join("\n") }
 }

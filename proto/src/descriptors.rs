@@ -8,7 +8,9 @@ use std::{
 
 use prost::{DecodeError, Message as _};
 use prost_reflect::{DescriptorError, DescriptorPool, DynamicMessage, ReflectMessage as _, Value};
-use prost_types::{FileDescriptorProto, FileDescriptorSet};
+use prost_types::{FileDescriptorProto, FileDescriptorSet, SourceCodeInfo, source_code_info::Location};
+
+use crate::options::rust_service::{METHOD_FIELD, SERVICE_FIELD};
 
 thread_local! {
     static BUILDING: Cell<bool> = const { Cell::new(false) };
@@ -95,7 +97,7 @@ pub fn merge<'a>(sets: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<u8>, De
 /// Filters an encoded `FileDescriptorSet`, retaining only the methods for which `keep` returns `true`.
 ///
 /// `keep` is called with the method path, such as `/shop.v1.Cart/Add`. Services that are left without any methods are
-/// removed, but messages are not.
+/// removed, but messages are not. Only the comments of the remaining services and methods are kept.
 ///
 /// # Errors
 /// Returns an error if `set` is not a valid `FileDescriptorSet`.
@@ -103,21 +105,39 @@ pub fn retain_methods(set: &[u8], keep: impl Fn(&str) -> bool) -> Result<Vec<u8>
     let mut set = DynamicMessage::decode(FileDescriptorSet::default().descriptor(), set)?;
     for file in set.get_field_by_name_mut("file").and_then(Value::as_list_mut).into_iter().flatten() {
         let Value::Message(file) = file else { continue };
-        // Drop the comments, because they refer to methods by index and might describe the ones being removed.
-        file.clear_field_by_name("source_code_info");
+        let mut comments: HashMap<Vec<i32>, Location> = HashMap::new();
+        if let Some(Value::Message(info)) = file.take_field_by_name("source_code_info") {
+            let locations = info.transcode_to::<SourceCodeInfo>()?.location;
+            comments.extend(locations.into_iter().map(|location| (location.path.clone(), location)));
+        }
+        // Comments refer to services and methods by index, so those that are kept have to be renumbered.
+        let mut kept = SourceCodeInfo::default();
+        let mut keep_comment = |old: &[i32], path: Vec<i32>| {
+            kept.location.extend(comments.remove(old).map(|location| Location { path, ..location }));
+        };
         let package = text(file, "package");
         let Some(services) = file.get_field_by_name_mut("service").and_then(Value::as_list_mut) else { continue };
-        services.retain_mut(|service| {
-            let Value::Message(service) = service else { return false };
-            let name = text(service, "name");
+        for (old_service, mut service) in (0..).zip(std::mem::take(services)) {
+            let Value::Message(message) = &mut service else { continue };
+            let name = text(message, "name");
             let name = if package.is_empty() { name } else { format!("{package}.{name}") };
-            let Some(methods) = service.get_field_by_name_mut("method").and_then(Value::as_list_mut) else {
-                return false;
-            };
-            methods
-                .retain(|method| method.as_message().is_some_and(|it| keep(&format!("/{name}/{}", text(it, "name")))));
-            !methods.is_empty()
-        });
+            let Some(methods) = message.get_field_by_name_mut("method").and_then(Value::as_list_mut) else { continue };
+            let new_service = services.len() as i32;
+            for (old_method, method) in (0..).zip(std::mem::take(methods)) {
+                if method.as_message().is_some_and(|it| keep(&format!("/{name}/{}", text(it, "name")))) {
+                    let path = vec![SERVICE_FIELD, new_service, METHOD_FIELD, methods.len() as i32];
+                    keep_comment(&[SERVICE_FIELD, old_service, METHOD_FIELD, old_method], path);
+                    methods.push(method);
+                }
+            }
+            if !methods.is_empty() {
+                keep_comment(&[SERVICE_FIELD, old_service], vec![SERVICE_FIELD, new_service]);
+                services.push(service);
+            }
+        }
+        if !kept.location.is_empty() {
+            file.set_field_by_name("source_code_info", Value::Message(kept.transcode_to_dynamic()));
+        }
     }
     Ok(set.encode_to_vec())
 }

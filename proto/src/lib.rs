@@ -25,7 +25,10 @@ pub mod keys;
 pub mod options;
 pub mod protocol;
 pub mod routing;
+#[allow(missing_docs, reason = "the fields are named after what they hold")]
+pub mod schema;
 pub mod shard;
+pub mod signature;
 pub mod text;
 
 /// The admin API used by the CLI (`outpost.admin.v1`).

@@ -3,10 +3,12 @@
 //! prost discards unknown options when decoding, so this module declares its own minimal subset of
 //! `google/protobuf/descriptor.proto` with Outpost's options added as regular fields.
 
+pub mod rust_service;
+
 use std::collections::HashMap;
 
 use prost::{DecodeError, Message};
-use prost_types::method_options::IdempotencyLevel;
+use prost_types::{SourceCodeInfo, method_options::IdempotencyLevel};
 
 use crate::{routing::ANY_METHOD, v1::Keyless};
 
@@ -18,10 +20,18 @@ struct FileSet {
 
 #[derive(Message)]
 struct File {
+    #[prost(string, tag = "1")]
+    name: String,
     #[prost(string, tag = "2")]
     package: String,
+    #[prost(string, repeated, tag = "3")]
+    dependency: Vec<String>,
     #[prost(message, repeated, tag = "6")]
     service: Vec<Service>,
+    #[prost(message, optional, tag = "9")]
+    source_code_info: Option<SourceCodeInfo>,
+    #[prost(string, tag = "12")]
+    syntax: String,
 }
 
 #[derive(Message)]
@@ -46,6 +56,8 @@ struct Method {
     name: String,
     #[prost(string, tag = "2")]
     input_type: String,
+    #[prost(string, tag = "3")]
+    output_type: String,
     #[prost(message, optional, tag = "4")]
     options: Option<MethodOptions>,
     #[prost(bool, tag = "5")]
@@ -58,6 +70,8 @@ struct Method {
 struct MethodOptions {
     #[prost(enumeration = "IdempotencyLevel", tag = "34")]
     idempotency_level: i32,
+    #[prost(string, optional, tag = "52121")]
+    method_key: Option<String>,
     #[prost(enumeration = "Keyless", tag = "52122")]
     keyless: i32,
     #[prost(bool, tag = "52123")]
@@ -68,6 +82,10 @@ struct MethodOptions {
     retired: bool,
     #[prost(string, optional, tag = "52126")]
     reply_to: Option<String>,
+    #[prost(string, optional, tag = "52127")]
+    signature: Option<String>,
+    #[prost(string, optional, tag = "52128")]
+    event: Option<String>,
 }
 
 impl MethodOptions {
@@ -116,8 +134,13 @@ pub fn deliveries(descriptors: &[u8], service: &str) -> Result<HashMap<String, M
 pub fn subscriptions(descriptors: &[u8], service: &str) -> Result<Vec<(String, String)>, DecodeError> {
     let mut methods = methods(descriptors, service)?;
     methods.retain(|method| method.options.as_ref().is_some_and(|options| options.subscribe && !options.retired));
-    let read = |it: Method| (it.input_type.trim_start_matches('.').to_owned(), format!("/{service}/{}", it.name));
-    Ok(methods.into_iter().map(read).collect())
+    let mut subscriptions = Vec::new();
+    for Method { name, input_type, options, .. } in methods {
+        let event = options.and_then(|options| options.event);
+        let event = event.unwrap_or_else(|| input_type.trim_start_matches('.').to_owned());
+        subscriptions.push((event, format!("/{service}/{name}")));
+    }
+    Ok(subscriptions)
 }
 
 /// Returns the paths of a service's retired methods.
@@ -184,7 +207,7 @@ mod tests {
             service("Cart", methods),
             service("Other", vec![method("Other", IdempotencyLevel::Idempotent, false)]),
         ];
-        let set = FileSet { file: vec![File { package: "shop".to_owned(), service: services }] };
+        let set = FileSet { file: vec![File { package: "shop".to_owned(), service: services, ..File::default() }] };
         let found = deliveries(&set.encode_to_vec(), "shop.Cart").unwrap();
         let once = |unary| MethodDelivery { idempotent: false, unary, single_request: true, internal: false };
         let expected = [

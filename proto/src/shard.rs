@@ -23,7 +23,27 @@ const MAX_INLINE_LEN: usize = 22;
 /// A value that can be used as a shard or entity key.
 ///
 /// Integers are converted to their decimal representation, and booleans to `true` or `false`. This means that widening
-/// an integer field does not change which shard a key maps to, and that keys can be typed on a command line.
+/// an integer field does not change which shard a key maps to, and that keys can be typed on a command line. A UUID is
+/// converted to its hyphenated, lowercase form.
+///
+/// # Examples
+///
+/// ```
+/// # use outpost_proto::shard::{AsKey, Key};
+/// struct TicketId(u64);
+///
+/// impl AsKey for TicketId {
+///     fn with_bytes<T>(&self, read: impl FnOnce(&[u8]) -> T) -> T {
+///         self.0.with_bytes(read)
+///     }
+/// }
+///
+/// assert_eq!(Key::new(&TicketId(17)).to_string(), "17");
+/// ```
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be used as a key",
+    note = "a key is a string, an integer, a UUID, or a type that implements `outpost::AsKey`"
+)]
 pub trait AsKey {
     /// Calls `read` with the key's byte representation.
     fn with_bytes<T>(&self, read: impl FnOnce(&[u8]) -> T) -> T;
@@ -49,8 +69,17 @@ macro_rules! as_key {
 
 as_key!(str, String, Key => |text| text.as_bytes());
 as_key!([u8], Vec<u8>, prost::bytes::Bytes => |bytes| bytes);
-as_key!(i32, i64, u32, u64 => |number| itoa::Buffer::new().format(*number).as_bytes());
+as_key!(i16, i32, i64, u16, u32, u64, usize => |number| itoa::Buffer::new().format(*number).as_bytes());
+as_key!(uuid::Uuid => |id| id.hyphenated().encode_lower(&mut uuid::Uuid::encode_buffer()).as_bytes());
 as_key!(bool => |flag| if *flag { b"true" } else { b"false" });
+
+#[diagnostic::do_not_recommend]
+impl<K: AsKey + ?Sized> AsKey for &K {
+    #[inline]
+    fn with_bytes<T>(&self, read: impl FnOnce(&[u8]) -> T) -> T {
+        (**self).with_bytes(read)
+    }
+}
 
 /// The key of an entity.
 ///
@@ -75,6 +104,14 @@ impl Key {
             used.copy_from_slice(bytes);
             Self(KeyBytes::Inline(inline, bytes.len() as u8))
         })
+    }
+
+    /// Parses the key as text, for example to get back the number or UUID that it was made from.
+    ///
+    /// # Errors
+    /// Returns the parser's error. A client can choose any key, so this is not necessarily a bug.
+    pub fn parse<T: FromStr>(&self) -> Result<T, T::Err> {
+        String::from_utf8_lossy(self.as_bytes()).parse()
     }
 
     /// Returns the key as a byte slice.

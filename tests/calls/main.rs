@@ -16,6 +16,7 @@ mod parity;
 mod pools;
 mod private;
 mod resources;
+mod services;
 mod supervision;
 mod traces;
 mod web;

@@ -3,6 +3,7 @@
 //! Intentional differences are tested at the end of this file and documented in `docs/calls.md`.
 
 mod observed;
+mod rust;
 mod web;
 
 use std::{pin::Pin, sync::atomic::Ordering, time::Duration};

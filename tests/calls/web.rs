@@ -402,7 +402,7 @@ async fn web_module_whose_requests_would_go_elsewhere_fails_the_start() {
     for (module, part) in [
         (other(), "module `other` is already mounted there"),
         (other().at("/grpc.health.v1.Health"), "already used by a gRPC service or a `google.api.http` rule"),
-        (other().at("admin"), "expected a literal path prefix"),
+        (other().at("admin"), "expected a path prefix"),
         (other().host("shop.example:443"), "without a port"),
         (
             Module::worker("other", async || Ok::<_, BoxError>(())).at("/a"),

@@ -13,7 +13,7 @@ from tutorial import Client, Terminal
 
 GREETER = Path("src/greeter.rs")
 SOURCE = GREETER.read_text()
-GOOD = "Ok(GreeterServer::new(Greetings { counter }))"
+GOOD = "Ok(Greeter { counter })"
 BAD = 'Err("no greeting today".into())'
 
 

@@ -69,7 +69,7 @@ class Client(threading.Thread):
 
     def __init__(self):
         super().__init__(daemon=True)
-        self.before = self.call("Get")
+        self.before = self.call("get")
         self.succeeded = 0
         self.failures = []
         self.is_running = True
@@ -77,14 +77,13 @@ class Client(threading.Thread):
 
     @staticmethod
     def call(method):
-        url = f"http://127.0.0.1:7000/app.v1.Counter/{method}"
-        request = urllib.request.Request(url, b'{"name": "load"}', {"content-type": "application/json"})
-        return json.load(urllib.request.urlopen(request, timeout=60)).get("value", 0)
+        request = urllib.request.Request(f"http://127.0.0.1:7000/Counter/{method}/load", method="POST")
+        return json.load(urllib.request.urlopen(request, timeout=60))
 
     def run(self):
         while self.is_running:
             try:
-                self.call("Add")
+                self.call("add")
                 self.succeeded += 1
             except OSError as error:
                 self.failures.append(error)
@@ -93,7 +92,7 @@ class Client(threading.Thread):
     def finish(self):
         self.is_running = False
         self.join()
-        count = self.call("Get") - self.before
+        count = self.call("get") - self.before
         print(f"{self.succeeded} calls succeeded, {len(self.failures)} failed, and the count is {count}")
         assert self.succeeded <= count <= self.succeeded + len(self.failures)
 

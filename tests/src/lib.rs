@@ -9,6 +9,7 @@ pub mod cluster;
 pub mod collector;
 pub mod database;
 pub mod deliveries;
+pub mod desk;
 pub mod errand;
 pub mod frames;
 pub mod history;
@@ -134,7 +135,8 @@ impl CallCounters {
         self.changed.notify_waiters();
     }
 
-    fn enter(self: &Arc<Self>) -> RunningCall {
+    /// Counts a call as running until the returned guard is dropped.
+    pub fn enter(self: &Arc<Self>) -> RunningCall {
         *self.last_task.lock().expect("lock is never poisoned") = task::try_id();
         self.running.fetch_add(1, Ordering::SeqCst);
         self.changed.notify_waiters();
@@ -144,7 +146,7 @@ impl CallCounters {
 
 /// A guard that counts a call as in flight until it is dropped.
 #[derive(Debug)]
-struct RunningCall(Arc<CallCounters>);
+pub struct RunningCall(Arc<CallCounters>);
 
 impl Drop for RunningCall {
     fn drop(&mut self) {

@@ -111,7 +111,12 @@ fn grpc_codes_are_named_only_in_error_rs() {
 fn dev_log_filter_names_every_crate_of_the_node() {
     let flags = read("cluster-cli/src/dev/flags.rs");
     for entry in fs::read_dir(root().join("node/crates")).unwrap() {
-        let directive = format!("outpost_{}=warn", entry.unwrap().file_name().display());
+        let name = entry.unwrap().file_name();
+        // Macros only run in the compiler.
+        if name == "macros" {
+            continue;
+        }
+        let directive = format!("outpost_{}=warn", name.display());
         assert!(flags.contains(&directive), "add `{directive}` to LOG_FILTER, or `outpost dev` shows its info logs");
     }
 }
@@ -198,12 +203,7 @@ fn code_block<'a>(page: &'a str, language: &str) -> &'a str {
     rest.split_once("\n```").expect("the code block should be closed").0
 }
 
-/// Splits a `.proto` file into words, ignoring layout and comment lines.
-fn proto_words(source: &str) -> Vec<&str> {
-    source.lines().filter(|line| !line.trim_start().starts_with("//")).flat_map(str::split_whitespace).collect()
-}
-
-/// The example in `node/src/lib.rs` is compiled as a doctest, against the project template's `.proto` file.
+/// The example in `node/src/lib.rs` is compiled as a doctest.
 #[test]
 fn readme_example_matches_the_compiled_sources() {
     let readme = read("README.md");
@@ -213,10 +213,6 @@ fn readme_example_matches_the_compiled_sources() {
     // Rustdoc hides the lines of an example that start with `# `.
     let docs = docs.filter(|line| !line.starts_with("# ")).collect::<Vec<_>>().join("\n");
     assert_eq!(code_block(&readme, "rust"), code_block(&docs, "no_run"));
-    assert_eq!(code_block(&readme, "proto"), code_block(&docs, "proto"));
-
-    let template = read("cluster-cli/template/proto/app.proto");
-    assert_eq!(proto_words(code_block(&readme, "proto")), proto_words(&template));
 }
 
 /// Returns the relative paths of all files in the repository that end with one of `endings`.

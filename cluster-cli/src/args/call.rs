@@ -11,6 +11,7 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   outpost call                                         # List all methods
   outpost call Catalog                                 # List a service's methods and requests
+  outpost call Counter/add --key ada '{\"amount\": 2}'  # Call an entity of a Rust service
   outpost call shop.v1.Catalog/Get '{\"product_id\": \"mug\"}'
   outpost call Orders/Watch '{\"order_id\": \"ORDER-1\"}' --timeout 10s -o json
   outpost call Reviews/Upload -d @reviews.json         # Stream the messages in a file
@@ -30,6 +31,10 @@ pub(crate) struct CallArgs {
     /// Request message as JSON, @FILE to read it from a file, or - to read it from stdin.
     #[arg(short, long, value_name = "JSON")]
     pub(crate) data: Option<String>,
+    /// Key of the entity or shard, for a method that is defined in Rust. A protobuf method has its key in the request.
+    #[arg(short, long, requires = "method")]
+    pub(crate) key: Option<String>,
+
     #[command(flatten)]
     pub(crate) node: NodeArgs,
     /// Call through the node's admin API, which can also reach private methods. Requires the `admin` scope.

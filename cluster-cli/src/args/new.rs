@@ -7,6 +7,7 @@ use clap::Args;
 pub(super) const EXAMPLES: &str = "\
 Examples:
   outpost new visits && cd visits && outpost dev --watch
+  outpost new visits --proto
   outpost new visits --checkout ../outpost
   outpost new --options-proto > proto/outpost/v1/options.proto";
 
@@ -15,11 +16,15 @@ pub(crate) struct NewArgs {
     /// Directory to create. Its name becomes the program name, and may contain lowercase letters, digits and hyphens.
     #[arg(value_name = "NAME", required_unless_present = "options_proto")]
     pub(crate) dir: Option<PathBuf>,
+    /// Define the service in a .proto file instead of in Rust, so that clients in other languages get typed stubs.
+    #[arg(long)]
+    pub(crate) proto: bool,
+
     /// Outpost checkout that the project depends on. Defaults to the one this CLI was built from.
     #[arg(long, value_name = "DIR")]
     pub(crate) checkout: Option<PathBuf>,
     /// Print outpost/v1/options.proto and exit. Protobuf compilers for other languages need it if a .proto file imports
     /// it.
-    #[arg(long, conflicts_with_all = ["dir", "checkout"])]
+    #[arg(long, conflicts_with_all = ["dir", "proto", "checkout"])]
     options_proto: bool,
 }

@@ -18,4 +18,9 @@ pub(crate) enum CompatError {
     Descriptors { path: PathBuf, problem: String },
     #[error("no services found in `{0}`")]
     NoServices(String),
+    #[error(
+        "`{0}` has services that are defined in Rust, and reflection doesn't include their types; write a descriptor set \
+         with `APP descriptors > FILE`, and compare that"
+    )]
+    ReflectedRustService(String),
 }

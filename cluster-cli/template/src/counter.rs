@@ -1,23 +1,28 @@
 //! A durable counter. Each name is an entity, and every change is committed before the response is sent.
 
 use outpost::prelude::*;
+use serde::{Deserialize, Serialize};
 
-use crate::v1::{Count, KeyedCounter, Name};
+/// The state of one counter.
+#[derive(Debug, Default, Clone, Serialize, Deserialize)]
+pub struct Count {
+    pub value: u32,
+}
 
-/// The module's methods. Add fields for the handles and other dependencies that they need.
+/// The module's service. Add fields for the handles and other dependencies that it needs.
 pub struct Counter;
 
-// Unlike tonic's service traits, this trait doesn't need `#[async_trait]`.
-impl KeyedCounter for Counter {
-    // The state can be a generated message or any other serde type.
-    type State = Count;
-
-    async fn get(&self, count: &Entity<Count>, _: Name) -> Result<Count, Status> {
-        Ok(**count)
+// This generates `CounterHandle`, which calls these methods from any module on any node.
+#[outpost::service]
+impl Counter {
+    /// Returns the current value.
+    pub async fn get(&self, count: &Entity<Count>) -> u32 {
+        count.value
     }
 
-    async fn add(&self, count: &mut Entity<Count>, _: Name) -> Result<Count, Status> {
+    /// Adds one, and returns the new value.
+    pub async fn add(&self, count: &mut Entity<Count>) -> u32 {
         count.value = count.value.saturating_add(1);
-        Ok(**count)
+        count.value
     }
 }

@@ -7,13 +7,8 @@ mod tests;
 
 use outpost::prelude::*;
 
-/// Message types, servers and handles generated from the `.proto` file.
-mod v1 {
-    tonic::include_proto!("app.v1");
-}
-
 fn app() -> App {
-    // Only other modules can call the counter. To let clients call it, add `.public_methods(["Get"])`.
+    // Only other modules can call the counter. To let clients call it, add `.public_methods(["get"])`.
     let counter = Module::entities("counter", || counter::Counter);
     App::new(env!("CARGO_PKG_NAME"), env!("CARGO_PKG_VERSION"))
         .add(counter.readable_by(["site"]))

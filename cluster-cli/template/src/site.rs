@@ -5,43 +5,37 @@ use axum::response::{Html, Redirect, Response};
 use axum::{Router, routing::get};
 use outpost::prelude::*;
 
-use crate::v1::{Count, CounterHandle, Name};
+use crate::counter::{Count, CounterHandle};
 
 const NAME: &str = "clicks";
 
-#[derive(Clone)]
-struct Site {
+/// The module's dependencies. Outpost fills in the fields, so adding one takes one line.
+#[derive(Clone, Dependencies)]
+pub struct Site {
     ctx: Context,
+    /// Calls the counter on whichever node hosts it.
     counter: CounterHandle,
     counts: Queries<Count>,
 }
 
-/// Creates the module's router. The handle can call the counter on whichever node hosts it.
-pub async fn new(
-    ctx: Context,
-    counter: CounterHandle,
-    counts: Queries<Count>,
-) -> Result<Router, BoxError> {
+/// Creates the module's router.
+pub async fn new(site: Site) -> Result<Router, BoxError> {
     let router = Router::new()
         .route("/", get(page).post(click))
         .route("/live", get(live));
-    Ok(router.with_state(Site {
-        ctx,
-        counter,
-        counts,
-    }))
+    Ok(router.with_state(site))
 }
 
 async fn page(site: State<Site>) -> web::Result<Html<String>> {
-    let count = site.counter.get(Name { name: NAME.into() }).await?;
+    let count = site.counter.get(NAME).await?;
     let page = include_str!("page.html")
-        .replace("$CLICKS", &count.get_ref().value.to_string())
+        .replace("$CLICKS", &count.to_string())
         .replace("$NODE", site.ctx.node());
     Ok(Html(page))
 }
 
 async fn click(site: State<Site>) -> web::Result<Redirect> {
-    site.counter.add(Name { name: NAME.into() }).await?;
+    site.counter.add(NAME).await?;
     Ok(Redirect::to("/"))
 }
 

@@ -313,4 +313,9 @@ async fn new_creates_project_without_overwriting() {
     assert!(new(&["new", "shop"]).await.failed(2).contains("already exists"));
     assert!(fs::read_to_string(dir.path().join("shop/Cargo.toml")).unwrap().contains("name = \"shop\""));
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 1, "no temporary files should remain");
+
+    new(&["new", "api", "--proto"]).await.ok();
+    for file in ["build.rs", "proto/app.proto"] {
+        assert!(dir.path().join("api").join(file).exists() && !dir.path().join("shop").join(file).exists(), "{file}");
+    }
 }

@@ -10,5 +10,6 @@ mod entities;
 mod fake;
 mod json;
 mod moving;
+mod services;
 mod tool;
 mod traffic;

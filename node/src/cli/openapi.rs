@@ -18,9 +18,8 @@ use crate::{module::program::Program, node::app::App};
 pub(super) fn run(app: &App, program: &Program, settings: &Settings) -> Result<ExitCode, CheckError> {
     let open = check::client_methods(app, program, settings)?;
     let mut known = BTreeMap::new();
-    for module in app.modules.iter().filter(|module| module.mount.is_none() && open.contains_key(module.name.as_str()))
-    {
-        for service in &module.services {
+    for module in app.modules.iter().filter(|module| open.contains_key(module.name.as_str())) {
+        for service in module.grpc_services() {
             match module.descriptors_of(service) {
                 Some(set) => drop(known.insert(service.clone(), set)),
                 None => warn(

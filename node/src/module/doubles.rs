@@ -19,7 +19,14 @@ impl Module {
             self.factory.config,
             ServiceSet::into_built,
         );
-        self.resources.clear();
+        // The routes are kept, and still need their resources.
+        if self.routes.is_none() {
+            self.resources.clear();
+        }
+        self.sends = false;
+        self.data.indexes.clear();
+        self.data.collections.clear();
+        self.data.delete_hooks.clear();
         self.state = Some(StateClass::None);
         self.states.clear();
         self.versioned = None;
@@ -37,8 +44,10 @@ impl Module {
 
     /// Disables direct calls to the module's services, so that every call is encoded.
     pub(crate) fn encode_all_calls(&mut self) {
-        let build = Arc::clone(&self.factory.build);
-        self.factory.build = Arc::new(move |inputs| build(inputs).map_ok(without_direct_calls).boxed());
+        for factory in [&mut self.factory].into_iter().chain(&mut self.routes) {
+            let build = Arc::clone(&factory.build);
+            factory.build = Arc::new(move |inputs| build(inputs).map_ok(without_direct_calls).boxed());
+        }
     }
 }
 

@@ -24,10 +24,11 @@ const DEFAULT_SHARDS: u16 = 16;
 impl Module {
     /// Creates a module of entities (virtual actors), each of which is identified by a key and has its own state.
     ///
-    /// Add `option (outpost.v1.entities) = true;` to the service definition. For a service named `Foo`, `outpost-build`
-    /// then generates a `KeyedFoo` trait whose methods receive the [`Entity`](crate::Entity) for the request's key.
+    /// The methods of a [Rust service](macro@crate::service) take the [`Entity`](crate::Entity) for the caller's key as their
+    /// first parameter. For a protobuf service named `Foo`, add `option (outpost.v1.entities) = true;` and implement the
+    /// generated `KeyedFoo` trait.
     ///
-    /// `constructor` returns a value that implements this trait, or a [`WithServices`](crate::WithServices) if the value implements several.
+    /// `constructor` returns the implementation, or a [`WithServices`](crate::WithServices) if the value implements several.
     /// It can be async, and can return a `Result`. It runs once per shard, and takes the same parameters as a
     /// [factory](Module::new), except for a [`State`](crate::State). Their types are inferred from how they are used.
     ///
@@ -41,22 +42,23 @@ impl Module {
     ///
     /// ```
     /// use outpost::prelude::*;
-    /// # use outpost_docs::v1::{Count, KeyedCounter, Name};
+    ///
+    /// #[derive(Debug, serde::Serialize, serde::Deserialize, outpost::Event)]
+    /// struct Counted(u64);
     ///
     /// struct Counter {
-    ///     changes: Broadcast<Count>,
+    ///     changes: Broadcast<Counted>,
     /// }
     ///
-    /// impl KeyedCounter for Counter {
-    ///     type State = Count;
-    ///
-    ///     async fn get(&self, count: &Entity<Count>, _: Name) -> Result<Count, Status> {
-    ///         Ok(**count)
+    /// #[outpost::service]
+    /// impl Counter {
+    ///     pub async fn get(&self, count: &Entity<u64>) -> u64 {
+    ///         **count
     ///     }
     ///
-    ///     async fn add(&self, count: &mut Entity<Count>, _: Name) -> Result<Count, Status> {
-    ///         count.value += 1;
-    ///         self.changes.send(count.key(), **count)?;
+    ///     pub async fn add(&self, count: &mut Entity<u64>, by: u64) -> outpost::Result<u64> {
+    ///         **count += by;
+    ///         self.changes.send(count.key(), Counted(**count))?;
     ///         Ok(**count)
     ///     }
     /// }
@@ -70,7 +72,7 @@ impl Module {
     /// use std::time::Duration;
     ///
     /// use outpost::prelude::*;
-    /// # use outpost_docs::counter::Counter;
+    /// # use outpost_docs::proto_counter::Counter;
     /// # async fn check_license() -> Result<(), BoxError> { Ok(()) }
     ///
     /// async fn new() -> Result<Counter, BoxError> {

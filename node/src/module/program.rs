@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use outpost_call::call::startup::DependencyGraph;
-use outpost_module::{ProgramError, builder_call::ModuleOption, data::StateType};
+use outpost_module::{ProgramError, builder_call::ModuleOption, data::StateType, factory::EventType};
 use outpost_placement::{HostingKind, ReplicaCount};
 use outpost_proto::{graph::path, id::ModuleName};
 
@@ -146,6 +146,7 @@ impl Program {
             names.push(name);
         }
 
+        errors.extend(event_name_errors(modules));
         // Resolve dependencies in a second pass, so that registration order does not matter.
         let known: Vec<String> = names.iter().map(ToString::to_string).collect();
         let mut calls = DependencyGraph::new();
@@ -186,6 +187,27 @@ impl Program {
         }
         cycles
     }
+}
+
+/// Checks that no two serde types share the name of an event, since each would receive the other's messages.
+fn event_name_errors(modules: &[Module]) -> Vec<ProgramError> {
+    let mut errors = Vec::new();
+    let mut first_types: HashMap<&str, &EventType> = HashMap::new();
+    for module in modules {
+        let Ok(name) = ModuleName::parse(&module.name) else { continue };
+        for event in &module.event_types {
+            let first = *first_types.entry(&event.name).or_insert(event);
+            // Two crates can generate their own types from the same `.proto` file.
+            if first.id != event.id && (first.is_serde || event.is_serde) {
+                let problem = format!(
+                    "`{}` and `{}` are both named `{}`; rename one with `#[event(name = \"..\")]`",
+                    first.type_name, event.type_name, event.name
+                );
+                errors.push(ProgramError::InvalidValue { module: name.clone(), key: "Event", problem });
+            }
+        }
+    }
+    errors
 }
 
 fn resolve(dependency: &Dependency, served: &HashMap<&str, ModuleName>, names: &[ModuleName]) -> Option<ModuleName> {

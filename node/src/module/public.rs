@@ -3,7 +3,10 @@
 
 use std::collections::HashMap;
 
-use outpost_call::{auth::public_methods::PublicMethods, context::descriptors};
+use outpost_call::{
+    auth::public_methods::PublicMethods,
+    context::{descriptors, web},
+};
 use outpost_module::{builder_call::ModuleOption, state_factory::StateParameter};
 use outpost_proto::options::{MethodDelivery, deliveries, subscriptions};
 
@@ -54,7 +57,7 @@ impl Module {
     /// Modules are private by default, which means that only other modules, the application itself and operators can
     /// call them. To expose only some methods, use [`public_methods`](Module::public_methods).
     ///
-    /// Methods marked with `option (outpost.v1.internal) = true;` remain private.
+    /// Methods marked with `#[internal]` or `option (outpost.v1.internal) = true;` remain private.
     ///
     /// The application fails to start if a public module subscribes to events or has [entities](Module::entities),
     /// because clients could then forge an event or trigger a reminder by calling its method directly. Such modules
@@ -77,14 +80,14 @@ impl Module {
     ///
     /// All other methods remain private, including any that are added later.
     ///
-    /// Use the method name from the `.proto` file, such as `Get`. If more than one of the module's services has a
+    /// Use the name from the `impl` block or the `.proto` file, such as `get` or `Get`. If more than one of the module's services has a
     /// method with that name, qualify it as `Counter/Get` or `app.v1.Counter/Get`.
     ///
     /// The application fails to start if a name does not match exactly one method, or if the method is internal,
     /// retired or an event subscriber.
     ///
     /// ```
-    /// # use outpost_docs::counter::Counter;
+    /// # use outpost_docs::proto_counter::Counter;
     /// let module = outpost::Module::entities("counter", || Counter).public_methods(["Get"]);
     /// ```
     #[must_use]
@@ -104,11 +107,14 @@ impl Module {
     /// Determines which methods clients may call, based on the module's declaration.
     pub(super) fn resolve_exposure(&self) -> Result<PublicMethods, ExposureError> {
         let mut public = PublicMethods::default();
+        if self.routes.is_some() {
+            public.add_service(&web::service(&self.name));
+        }
         match &self.exposure {
             Exposure::Private => {}
             Exposure::Public => {
                 self.check_can_expose_all()?;
-                for service in &self.services {
+                for service in self.grpc_services() {
                     let Some(methods) = self.methods_of(service) else {
                         public.add_service(service);
                         continue;
@@ -135,10 +141,6 @@ impl Module {
     /// option that marks a method as a subscriber. Neither change affects the module's registration, so listing the
     /// public methods explicitly is the only reliable way to keep such methods private.
     fn check_can_expose_all(&self) -> Result<(), ExposureError> {
-        // The routes of a web module are not methods, so no reminder or event can reach them.
-        if self.mount.is_some() {
-            return Ok(());
-        }
         for service in &self.services {
             let Some(descriptors) = self.descriptors_of(service) else { continue };
             if let Some((event, path)) = subscriptions(descriptors, service).unwrap_or_default().first() {
@@ -154,13 +156,13 @@ impl Module {
 
     /// Resolves `name` to the full path of exactly one method.
     fn resolve_method(&self, name: &str) -> Result<String, ExposureError> {
-        if self.mount.is_some() {
+        if self.routes.is_some() && self.grpc_services().next().is_none() {
             return Err(ExposureError::WebModule);
         }
         let (qualifier, method) = name.rsplit_once('/').unwrap_or(("", name));
         let mut matches = Vec::new();
         let mut known = Vec::new();
-        for service in &self.services {
+        for service in self.grpc_services() {
             let matches_service =
                 qualifier.is_empty() || service == qualifier || service.ends_with(&format!(".{qualifier}"));
             let path = format!("/{service}/{method}");

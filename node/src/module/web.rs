@@ -1,13 +1,24 @@
-//! Builder methods for web modules.
+//! Builder methods for web modules and for the routes of other modules.
 
 use outpost_call::{
     context::web::{self, mount::Mount},
     host::web::{WebService, local},
 };
-use outpost_module::{BuiltService, Factory, StateClass, builder_call::ModuleOption};
+use outpost_core::BoxError;
+use outpost_module::{BuiltService, ErasedFactory, Factory, Requirements, builder_call::ModuleOption};
 use outpost_placement::{HostingKind, ReplicaCount};
 
-use super::{Module, public::Exposure};
+use super::Module;
+
+/// Where and to whom a module's routes are served.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct WebOptions {
+    host: String,
+    prefixes: Vec<String>,
+    allows_cross_origin: bool,
+    /// Whether [`Module::routes`] was called twice, which is reported at startup.
+    has_two_routers: bool,
+}
 
 impl Module {
     /// Creates a web module, whose factory returns an HTTP service such as an `axum::Router`.
@@ -28,33 +39,68 @@ impl Module {
     /// let module = Module::web("admin", new).host("shop.example").at("/admin");
     /// ```
     pub fn web<F: Factory<P, Output: WebService>, P>(name: &str, factory: F) -> Self {
-        let service = web::service(name);
-        let services = vec![service.clone()];
-        let module =
-            Self::of(name, factory, services, move |router| vec![BuiltService { service, local: local(router) }]);
-        Self {
-            kind: if module.state.is_some() {
-                HostingKind::Exclusive
-            } else {
-                HostingKind::Replicated(ReplicaCount::Every)
-            },
-            state: module.state.or(Some(StateClass::None)),
-            exposure: Exposure::Public,
-            mount: Some(Mount::default()),
-            ..module
-        }
+        let worker = Self::worker(name, async || Ok::<_, BoxError>(()));
+        Self { kind: HostingKind::Replicated(ReplicaCount::Every), ..worker }.routes(factory)
     }
 
-    /// Mounts a web module at a path prefix.
+    /// Adds HTTP routes to a module that has services, so that one module can hold a whole domain.
     ///
-    /// The prefix matches whole path segments, so `/admin` matches `/admin/users` but not `/administrator`. If several
-    /// modules match, the longest prefix wins. The prefix is not stripped before the request reaches the router.
+    /// `factory` is like that of a [web module](Module::web). It can take the handle of the module's own service, and
+    /// [`Queries`](crate::Queries) for its entities. The routes run wherever the module does, and move with it. In a sharded
+    /// module, each shard has a router, and any of them can serve a request.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use axum::{Router, extract::{Path, State}, routing::get};
+    /// use outpost::prelude::*;
+    ///
+    /// struct Comments;
+    ///
+    /// #[outpost::service]
+    /// impl Comments {
+    ///     pub async fn count(&self, slug: String) -> usize {
+    ///         slug.len()
+    ///     }
+    /// }
+    ///
+    /// async fn router(comments: CommentsHandle) -> Result<Router, BoxError> {
+    ///     Ok(Router::new().route("/articles/{slug}/comments", get(count)).with_state(comments))
+    /// }
+    ///
+    /// async fn count(comments: State<CommentsHandle>, Path(slug): Path<String>) -> web::Result<String> {
+    ///     Ok(comments.count(slug).await?.to_string())
+    /// }
+    ///
+    /// let module = Module::service("comments", || Comments).routes(router).at("/articles/{slug}/comments");
+    /// ```
+    #[must_use]
+    pub fn routes<F: Factory<P, Output: WebService>, P>(mut self, factory: F) -> Self {
+        let mut requirements = Requirements::default();
+        F::declare(&mut requirements);
+        let service = web::service(&self.name);
+        if self.routes.is_some() {
+            self.web.has_two_routers = true;
+            return self;
+        }
+        // `outpost_proto::describe` relies on this being the last service.
+        self.services.push(service.clone());
+        let into_built = move |router| vec![BuiltService { service, local: local(router) }];
+        self.routes = Some(ErasedFactory::new(factory, requirements.config, into_built));
+        self.require(requirements);
+        self
+    }
+
+    /// Mounts the module's routes at a path prefix. Call this again to add more prefixes.
+    ///
+    /// The prefix matches whole path segments, so `/admin` matches `/admin/users` but not `/administrator`. A segment
+    /// such as `{slug}` matches any value. The prefix is not stripped before the request reaches the router.
+    ///
+    /// If several modules match, the more specific one wins: `/articles/{slug}/comments` takes precedence over
+    /// `/articles`. If neither is more specific, as with that prefix and `/articles/feed`, the application fails to start.
     #[must_use]
     pub fn at(mut self, prefix: &str) -> Self {
-        self.record_builder_call(ModuleOption::Prefix, format!(".at({prefix:?})"));
-        if let Some(mount) = &mut self.mount {
-            prefix.trim_end_matches('/').clone_into(&mut mount.prefix);
-        }
+        self.web.prefixes.push(prefix.trim_end_matches('/').to_owned());
         self
     }
 
@@ -64,9 +110,7 @@ impl Module {
     #[must_use]
     pub fn host(mut self, host: &str) -> Self {
         self.record_builder_call(ModuleOption::Host, format!(".host({host:?})"));
-        if let Some(mount) = &mut self.mount {
-            mount.host = host.to_ascii_lowercase();
-        }
+        self.web.host = host.to_ascii_lowercase();
         self
     }
 
@@ -89,9 +133,36 @@ impl Module {
     #[must_use]
     pub fn allow_cross_origin(mut self) -> Self {
         self.record_builder_call(ModuleOption::Origins, ".allow_cross_origin()".to_owned());
-        if let Some(mount) = &mut self.mount {
-            mount.allows_cross_origin = true;
-        }
+        self.web.allows_cross_origin = true;
         self
+    }
+
+    /// Returns the locations at which the module's routes are mounted, if it has any.
+    pub(crate) fn mounts(&self) -> Vec<Mount> {
+        if self.routes.is_none() {
+            return Vec::new();
+        }
+        let WebOptions { host, prefixes, allows_cross_origin, .. } = self.web.clone();
+        let prefixes = if prefixes.is_empty() { vec![String::new()] } else { prefixes };
+        prefixes.into_iter().map(|prefix| Mount { host: host.clone(), prefix, allows_cross_origin }).collect()
+    }
+
+    /// Returns the module's services without the one that stands for its router.
+    pub(crate) fn grpc_services(&self) -> impl Iterator<Item = &String> {
+        self.services.iter().filter(|service| !web::is_service(service))
+    }
+
+    /// Returns the name and error message of each invalid web option.
+    pub(super) fn web_errors(&self) -> Vec<(&'static str, String)> {
+        let mut errors: Vec<_> = self.mounts().iter().flat_map(Mount::faults).collect();
+        if self.web.has_two_routers {
+            errors.push(("routes", "the module has two routers; merge them into one".to_owned()));
+        }
+        if self.routes.is_none() && self.web != WebOptions::default() {
+            let problem = "a host, path prefix or allowed origins can only be set on a module created with `Module::web`, \
+                 or on one that has `.routes(..)`";
+            errors.push(("at", problem.to_owned()));
+        }
+        errors
     }
 }

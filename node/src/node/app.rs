@@ -189,7 +189,8 @@ impl App {
 
     /// Loads the node settings and the configuration of every module and resource.
     pub(crate) fn load(&self, sources: &ConfigSources) -> Result<Configuration, StartError> {
-        let modules: Vec<_> = self.modules.iter().map(|module| (module.name.as_str(), module.factory.config)).collect();
+        let modules: Vec<_> =
+            self.modules.iter().map(|module| (module.name.as_str(), module.factory().config)).collect();
         let resources: Vec<_> = self.providers.iter().map(|it| (it.name.as_str(), it.requirements.config)).collect();
         Configuration::load(sources, &modules, &resources).map_err(StartError::Config)
     }

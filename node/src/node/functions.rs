@@ -15,7 +15,7 @@ pub(crate) struct CustomCommand {
 }
 
 /// Names of the built-in subcommands, which custom commands cannot use.
-const BUILTIN_COMMANDS: [&str; 6] = ["run", "modules", "check", "openapi", "store-schema", "config"];
+const BUILTIN_COMMANDS: [&str; 7] = ["run", "modules", "check", "openapi", "descriptors", "store-schema", "config"];
 
 /// Returns all errors in the program's resource and command registrations.
 pub(super) fn validate(app: &App) -> Vec<ProgramError> {

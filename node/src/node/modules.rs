@@ -161,7 +161,7 @@ fn runnables(
             shared,
             activations: Arc::new(Semaphore::new(settings.node.max_concurrent_activations.into())),
             index,
-            factory: module.factory.clone(),
+            factory: module.factory(),
             config: configs.remove(name.as_str()).map(|config| Arc::new(Mutex::new(config))),
             state: module.states.first().cloned(),
             store: if module.uses_store() { store.cloned() } else { None },
@@ -253,7 +253,12 @@ fn declared(
         }
         all.insert(name.clone(), declared);
     }
-    Ok(ProgramDeclaration { modules: all, interfaces })
+    let mut rust_services = Vec::new();
+    for (entry, module) in info.modules.iter().zip(&app.modules).filter(|(_, it)| it.kind != HostingKind::External) {
+        rust_services
+            .extend(module.definitions.iter().map(|definition| (entry.supervisor.module().clone(), *definition)));
+    }
+    Ok(ProgramDeclaration { modules: all, interfaces, rust_services })
 }
 
 /// Builds the contract for calling each module as an external service. Every module needs one, because any of them can
@@ -297,14 +302,21 @@ fn reflection(app: &App, table: &ServiceTable, callers: CallPolicy) -> Reflectio
 /// # Errors
 /// Returns an error if a module's mount point conflicts with another web module, a service or an HTTP rule.
 pub(super) fn sites(app: &App, program: &Program, is_api: impl Fn(&str) -> bool) -> Result<Vec<WebRoute>, StartError> {
-    let modules = app.modules.iter().zip(&program.names);
-    let mounts: Vec<(&ModuleName, &Mount)> =
-        modules.filter_map(|(module, name)| Some((name, module.mount.as_ref()?))).collect();
+    let mut mounts: Vec<(&ModuleName, Mount)> = Vec::new();
+    for (module, name) in app.modules.iter().zip(&program.names) {
+        mounts.extend(module.mounts().into_iter().map(|mount| (name, mount)));
+    }
     let mut sites = Vec::new();
-    for &(module, mount) in &mounts {
-        let duplicate = mounts.iter().find(|(other, its_mount)| *other != module && its_mount.has_same_location(mount));
-        let problem = match duplicate {
-            Some((other, _)) => format!("module `{other}` is already mounted there"),
+    for &(module, ref mount) in &mounts {
+        let overlap = mounts.iter().find(|(other, its_mount)| *other != module && its_mount.overlaps(mount));
+        let problem = match overlap {
+            Some((other, its_mount)) if its_mount.prefix == mount.prefix => {
+                format!("module `{other}` is already mounted there")
+            }
+            Some((other, its_mount)) => format!(
+                "it overlaps with `{its_mount}` of module `{other}`, and neither is more specific; use a longer prefix, or \
+                 serve both from one module"
+            ),
             None if is_api(mount.path()) => {
                 "the path is already used by a gRPC service or a `google.api.http` rule".to_owned()
             }
@@ -350,6 +362,7 @@ fn node_info(
     let mut modules = Vec::new();
     for (module, name) in app.modules.iter().zip(&program.names) {
         let class = module.class();
+        let mounts: Vec<String> = module.mounts().iter().map(ToString::to_string).collect();
         let lag = settings.supervision.load_shedding.then(|| Arc::clone(lag));
         let terms = ModuleCallOptions {
             public: module.exposed(),
@@ -370,7 +383,7 @@ fn node_info(
         modules.push(ModuleEntry {
             supervisor,
             services: module.services.clone(),
-            mount: module.mount.as_ref().map(ToString::to_string),
+            mount: Some(mounts.join(", ")).filter(|mounts| !mounts.is_empty()),
             calls: program.calls[name].iter().map(ToString::to_string).collect(),
             subscribers: subscribers::of(module, app),
             dispatcher: module.dispatcher().map(|dispatcher| dispatcher.name),

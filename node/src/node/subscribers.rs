@@ -47,7 +47,8 @@ pub(crate) fn unmatched_events(app: &App) -> Vec<String> {
     for Module { name, events, .. } in &app.modules {
         for event in events.iter().filter(|event| !subscribers.iter().any(|it| it.event == **event)) {
             texts.push(format!(
-                "{name} publishes {event}, but no method subscribes to it with `(outpost.v1.subscribe) = true`"
+                "{name} publishes {event}, but no method subscribes to it with `#[subscribe]` or \
+                 `(outpost.v1.subscribe) = true`"
             ));
         }
     }
@@ -77,6 +78,7 @@ pub(super) fn routes(
     let dispatcher = app.modules.iter().find(|module| module.delivers_for.as_ref() == Some(&sender.name));
     let mut receivers = IndexMap::new();
     let mut keys = IndexMap::new();
+    let mut event_adapters = IndexMap::new();
     let mut transactional = IndexSet::new();
     let mut reply_fallbacks = IndexMap::new();
     for module in &app.modules {
@@ -94,12 +96,16 @@ pub(super) fn routes(
             }
         }
         keys.extend(key_readers(module));
+        for method in module.rust_methods() {
+            event_adapters.extend(method.subscription.map(|it| (method.path.to_owned(), it.to_request)));
+        }
     }
     let queues = app.modules.iter().flat_map(|module| &module.queues);
     Some(OutboxRoutes {
         sender: Arc::new(DeclaredCalls { module: name.clone(), calls: program.calls[name].clone() }),
         dispatcher: find_module(app, program, &dispatcher.unwrap_or(sender).name)?.1.clone(),
         subscribers,
+        event_adapters,
         receivers,
         keys,
         queues: queues.map(|queue| (queue.method.clone(), Arc::clone(queue))).collect(),

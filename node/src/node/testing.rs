@@ -90,7 +90,7 @@ pub fn fake<S: ServiceSet + Clone + Sync>(app: &mut App, servers: S) -> Result<(
     let services: Vec<String> = S::names().into_iter().map(str::to_owned).collect();
     let module = app.modules.iter_mut().find(|module| services.iter().all(|service| module.services.contains(service)));
     let module = module.ok_or_else(|| ReplaceError::UnknownModule(services.clone()))?;
-    if let Some(other) = module.services.iter().find(|service| !services.contains(service)) {
+    if let Some(other) = module.grpc_services().find(|service| !services.contains(service)) {
         return Err(ReplaceError::MissingService { module: module.name.clone(), service: other.clone() });
     }
     module.fake(servers);

@@ -10,7 +10,7 @@ use crate::handle::{GeneratedNames, Method, ReplyTypes, key_accessor};
 ///
 /// Every method must take a single request, and methods that have a key must be unary.
 pub(crate) fn items(generated: &GeneratedNames, methods: &[Method]) -> Vec<Item> {
-    let GeneratedNames { service, service_trait, keyed_trait: keyed, .. } = generated;
+    let GeneratedNames { service, service_trait, keyed_trait: keyed, handle_mod, handle, .. } = generated;
     let mut names = Vec::new();
     let mut declared = Vec::new();
     let mut served = Vec::new();
@@ -68,7 +68,11 @@ pub(crate) fn items(generated: &GeneratedNames, methods: &[Method]) -> Vec<Item>
             #(#declared)*
         }
 
-        const OUTPOST_ENTITIES: ::outpost::codegen::EntityService = ::outpost::codegen::EntityService { name: #service, methods: &[#(#names),*] };
+        const OUTPOST_ENTITIES: ::outpost::codegen::EntityService = ::outpost::codegen::EntityService {
+            name: #service,
+            descriptors: <super::#handle_mod::#handle as ::outpost::Handle>::descriptors,
+            methods: &[#(#names),*],
+        };
 
         #[allow(clippy::needless_borrow)]
         #[async_trait]
@@ -82,10 +86,9 @@ pub(crate) fn items(generated: &GeneratedNames, methods: &[Method]) -> Vec<Item>
 /// Generates the impl through which `Module::entities` finds the server for a type that implements `KeyedFoo`.
 fn entity_server(GeneratedNames { server, keyed_trait, handle_mod, handle, .. }: &GeneratedNames) -> Item {
     parse_quote! {
-        impl<M: #keyed_trait> ::outpost::codegen::EntityServer<super::#handle_mod::#handle, M>
+        impl<M: #keyed_trait> ::outpost::codegen::EntityServer<super::#handle_mod::#handle, M, M::State>
             for ::outpost::codegen::GeneratedServers
         {
-            type State = M::State;
             type Server = #server<::outpost::codegen::KeyedService<M, M::State>>;
 
             fn server(service: ::outpost::codegen::KeyedService<M, M::State>) -> Self::Server {

@@ -123,6 +123,23 @@ async fn clients_only_reach_their_own_keys() {
     }
 }
 
+#[tokio::test]
+async fn clients_of_a_rust_service_only_reach_their_own_keys() {
+    let files = AuthFiles::new("[tickets]\nclients = [\"owner\"]");
+    let (cluster, _) = outpost_tests::desk::start_with(files.cluster(2)).await;
+    let alice = files.issuer.token("alice", "", 600);
+    for node in ["n1", "n2"] {
+        for (line, status) in [
+            ("POST /Tickets/close/alice", " 200 "),
+            ("POST /Tickets/close/bob", " 403 "),
+            ("POST /Tickets/count", " 403 "),
+        ] {
+            let response = http(&cluster, node, line, &alice, r#"{"key": "alice", "last": 1}"#).await;
+            assert!(response.lines().next().unwrap().contains(status), "{line}: {response}");
+        }
+    }
+}
+
 /// The first call after a rotation waits for the new key, and so misses the fast path's placement on its connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grpc_calls_succeed_right_after_a_key_rotation() {

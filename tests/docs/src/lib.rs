@@ -1,11 +1,16 @@
 //! Provides real services for doctests and compiles the examples in `docs/`.
 //!
-//! The `counter` and `site` modules are symlinks into the `outpost new` project template.
+//! The `counter` and `site` modules, and their `proto_` counterparts, are symlinks into the `outpost new` templates.
 
 #[rustfmt::skip]
 pub mod counter;
 #[rustfmt::skip]
 pub mod site;
+#[rustfmt::skip]
+pub mod proto_counter;
+#[rustfmt::skip]
+pub mod proto_site;
+pub mod tickets;
 
 /// Generated code for the `Counter` service.
 pub mod v1 {
@@ -53,7 +58,7 @@ pub mod replies {
 
 /// Returns an application containing the `counter` module.
 pub fn app() -> outpost::App {
-    let counter = outpost::Module::entities("counter", || counter::Counter);
+    let counter = outpost::Module::entities("counter", || proto_counter::Counter);
     outpost::App::new("app", "1.0.0").add(counter.sharded(outpost::Shards::new(4)))
 }
 
@@ -61,6 +66,7 @@ pub fn app() -> outpost::App {
 #[doc = include_str!("../../../docs/guides/axum.md")]
 #[doc = include_str!("../../../docs/entities.md")]
 #[doc = include_str!("../../../docs/modeling.md")]
+#[doc = include_str!("../../../docs/services.md")]
 #[doc = include_str!("../../../docs/state.md")]
 #[doc = include_str!("../../../docs/resources.md")]
 #[doc = include_str!("../../../docs/security.md")]

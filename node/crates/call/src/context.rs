@@ -21,9 +21,11 @@ pub mod message;
 pub mod origin;
 pub mod panics;
 pub mod pending_commit;
+pub mod refusal;
 pub mod requester;
 pub mod trace;
 pub mod web;
+pub mod wire;
 
 use std::{
     cell::Cell,
@@ -63,6 +65,8 @@ pub struct CallContext {
     in_entity: bool,
     /// Whether this node is recording spans for the call's trace.
     is_recorded: bool,
+    /// Whether the call is an attempt at a stored call, whose error is only shown to operators.
+    pub(crate) is_delivery: bool,
 }
 
 /// Identifies the module whose factory is running.
@@ -77,7 +81,7 @@ pub struct StartingModule {
 
 thread_local! {
     static CURRENT: Cell<CallContext> =
-        const { Cell::new(CallContext { deadline: None, depth: 0, call_path: CallPath::NONE, baggage: None, starting: None, in_entity: false, is_recorded: false }) };
+        const { Cell::new(CallContext { deadline: None, depth: 0, call_path: CallPath::NONE, baggage: None, starting: None, in_entity: false, is_recorded: false, is_delivery: false }) };
 }
 
 impl CallContext {
@@ -98,6 +102,11 @@ impl CallContext {
         CURRENT.with(|current| current.get().is_recorded)
     }
 
+    /// Returns `true` if the current call is an attempt at a stored call.
+    pub fn is_delivery() -> bool {
+        CURRENT.get().is_delivery
+    }
+
     /// Returns a copy of this context with the given baggage, which must contain a trace.
     pub fn traced(self, baggage: BaggageId, is_recorded: bool) -> Self {
         Self { baggage: Some(baggage), is_recorded, ..self }
@@ -115,7 +124,7 @@ impl CallContext {
         }
         let deadline = deadline::of(timeout, outer.deadline);
         let own = if deadline == outer.deadline { None } else { deadline };
-        Ok((Self { deadline, depth: outer.depth + 1, ..outer }, own))
+        Ok((Self { deadline, depth: outer.depth + 1, is_delivery: false, ..outer }, own))
     }
 
     /// Creates the outer context for a call received from another node. `depth` is the number of calls that enclose it.

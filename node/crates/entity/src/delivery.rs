@@ -22,4 +22,5 @@ pub mod queues_module;
 pub mod reminders;
 pub mod reply;
 pub mod routes;
+pub mod sample;
 pub(crate) mod throttle;

@@ -1,15 +1,15 @@
 //! `Module::entities`, which registers an entity service.
 //!
-//! It is an ordinary factory underneath. It finds the server through an impl that is generated for every `KeyedFoo`, so
-//! applications need neither a macro nor a second way to define a service.
+//! It is an ordinary factory underneath. It finds the server through an impl that is generated for every `KeyedFoo`, and
+//! for every Rust service whose methods take an `Entity`.
 
 use std::{marker::PhantomData, sync::Arc};
 
 use futures_util::future::{self, BoxFuture};
 use outpost_core::BoxError;
 use outpost_module::{
-    Factory, FactoryInputs, Parameter, Requirements, ServiceSet, Services,
-    factory::{Constructor, NoServices, Parameters},
+    Factory, FactoryInputs, ServiceSet, Services,
+    factory::{Async, Constructor, Fallible, NoServices, ParameterList, Parameters},
     services,
 };
 
@@ -24,15 +24,15 @@ use crate::{
 #[derive(Debug)]
 pub enum GeneratedServers {}
 
-/// Builds the server of the service with the handle `H` from an `M` that implements its `KeyedFoo` trait.
-pub trait EntityServer<H, M> {
-    /// The state of each entity.
-    type State: EntityState;
-    /// The generated tonic server.
+/// Builds the server of the service with the handle `H` from an `M` that implements it for entities of type `T`.
+///
+/// If `T` were an associated type, it would have to be as visible as `M`.
+pub trait EntityServer<H, M, T> {
+    /// The generated server.
     type Server: ServiceSet;
 
     /// Wraps the service in its server.
-    fn server(service: KeyedService<M, Self::State>) -> Self::Server;
+    fn server(service: KeyedService<M, T>) -> Self::Server;
 }
 
 /// The implementation of several entity services that share their entities. `H` is a tuple of their handles.
@@ -42,7 +42,7 @@ pub trait EntityServer<H, M> {
 ///
 /// ```
 /// use outpost::{Module, WithServices};
-/// # use outpost_docs::{counter::Counter, v1::CounterHandle};
+/// # use outpost_docs::{proto_counter::Counter, v1::CounterHandle};
 ///
 /// let module = Module::entities("counter", || WithServices::<_, (CounterHandle,)>::new(Counter));
 /// ```
@@ -62,8 +62,8 @@ impl<M, H> WithServices<M, H> {
 #[diagnostic::on_unimplemented(
     message = "`{Self}` does not implement an entity service",
     label = "this returns a `{Self}`",
-    note = "implement the generated `KeyedFoo` trait, which requires `option (outpost.v1.entities) = true;` on service \
-         `Foo`",
+    note = "add `#[outpost::service]` to an `impl` block whose methods take an `Entity`, or implement the `KeyedFoo` \
+         trait that is generated for a service with `option (outpost.v1.entities) = true;`",
     note = "`WithServices` lists handles, as in `WithServices<Shop, (CartHandle, WishlistHandle)>`",
     note = "the constructor can also be async, or return a `Result<_, E>` where `E: Into<outpost::BoxError>`"
 )]
@@ -81,33 +81,26 @@ pub trait IntoEntityService<K>: Send + 'static {
     fn servers(service: KeyedService<Self::Methods, Self::State>) -> Self::Servers;
 }
 
-/// Marks the implementation of a single service, which has the handle `H`.
+/// Marks the implementation of a single service, which has the handle `H` and entities of type `T`.
 #[derive(Debug)]
-pub struct Single<H>(PhantomData<H>);
-/// Marks a [`WithServices`].
+pub struct Single<H, T>(PhantomData<(H, T)>);
+/// Marks a [`WithServices`] that has entities of type `T`.
 #[derive(Debug)]
-pub struct Listed;
-/// Marks a `Result`.
-#[derive(Debug)]
-pub struct Fallible<K>(PhantomData<K>);
-/// Marks a future.
-#[derive(Debug)]
-pub struct Async<K>(PhantomData<K>);
-
-impl<H, M: Send + Sync + 'static> IntoEntityService<Single<H>> for M
+pub struct Listed<T>(PhantomData<T>);
+impl<H, M: Send + Sync + 'static, T: EntityState> IntoEntityService<Single<H, T>> for M
 where
-    GeneratedServers: EntityServer<H, M>,
+    GeneratedServers: EntityServer<H, M, T>,
 {
     type Methods = M;
-    type State = <GeneratedServers as EntityServer<H, M>>::State;
-    type Servers = <GeneratedServers as EntityServer<H, M>>::Server;
+    type State = T;
+    type Servers = <GeneratedServers as EntityServer<H, M, T>>::Server;
 
     fn into_methods(self) -> BoxFuture<'static, Result<M, BoxError>> {
         Box::pin(future::ok(self))
     }
 
     fn servers(service: KeyedService<M, Self::State>) -> Self::Servers {
-        <GeneratedServers as EntityServer<H, M>>::server(service)
+        <GeneratedServers as EntityServer<H, M, T>>::server(service)
     }
 }
 
@@ -149,31 +142,31 @@ impl<K, S: IntoEntityService<K>, F: Future<Output = S> + Send + 'static> IntoEnt
 macro_rules! server_list {
     ($list:ty) => { $list };
     ($list:ty, $next:ident $(, $rest:ident)*) => {
-        server_list!(Services<$list, <GeneratedServers as EntityServer<$next, M>>::Server> $(, $rest)*)
+        server_list!(Services<$list, <GeneratedServers as EntityServer<$next, M, T>>::Server> $(, $rest)*)
     };
 }
 
 macro_rules! with_services {
     ($first:ident $(, $other:ident)*) => {
-        impl<M, T, $first $(, $other)*> IntoEntityService<Listed> for WithServices<M, ($first, $($other),*)>
+        impl<M, T, $first $(, $other)*> IntoEntityService<Listed<T>> for WithServices<M, ($first, $($other),*)>
         where
             Self: 'static,
             M: Send + Sync + 'static,
             T: EntityState,
-            GeneratedServers: EntityServer<$first, M, State = T> $(+ EntityServer<$other, M, State = T>)*,
+            GeneratedServers: EntityServer<$first, M, T> $(+ EntityServer<$other, M, T>)*,
         {
             type Methods = M;
             type State = T;
             type Servers =
-                server_list!(Services<<GeneratedServers as EntityServer<$first, M>>::Server, NoServices> $(, $other)*);
+                server_list!(Services<<GeneratedServers as EntityServer<$first, M, T>>::Server, NoServices> $(, $other)*);
 
             fn into_methods(self) -> BoxFuture<'static, Result<M, BoxError>> {
                 Box::pin(future::ok(self.0))
             }
 
             fn servers(service: KeyedService<M, T>) -> Self::Servers {
-                services(<GeneratedServers as EntityServer<$first, M>>::server(service.clone()))
-                    $(.and(<GeneratedServers as EntityServer<$other, M>>::server(service.clone())))*
+                services(<GeneratedServers as EntityServer<$first, M, T>>::server(service.clone()))
+                    $(.and(<GeneratedServers as EntityServer<$other, M, T>>::server(service.clone())))*
             }
         }
     };
@@ -183,19 +176,6 @@ with_services!(A);
 with_services!(A, B);
 with_services!(A, B, C);
 with_services!(A, B, C, D);
-
-/// A tuple of parameters that is taken as one.
-pub struct ParameterList<P>(P);
-
-impl<P: Parameters<FactoryInputs> + Send> Parameter for ParameterList<P> {
-    fn declare(requirements: &mut Requirements) {
-        P::declare(requirements);
-    }
-
-    fn take(inputs: &mut FactoryInputs) -> Self {
-        Self(P::take(inputs))
-    }
-}
 
 /// Returns the factory of a module whose entity service is built by `constructor`.
 pub fn factory<C, P, S, K>(

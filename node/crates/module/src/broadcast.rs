@@ -16,17 +16,22 @@ use outpost_call::{
         topic::BroadcastTopic,
         watcher::{StateWatcher, typed},
     },
-    context::chain::{self, CommitOutcome},
+    context::{
+        chain::{self, CommitOutcome},
+        wire::Event,
+    },
 };
 use outpost_proto::{
     cluster::v1::TopicSender,
     shard::{AsKey, Key},
 };
-use prost::Name;
 use tonic::{Response, Status};
 use twox_hash::XxHash3_64;
 
-use crate::Context;
+use crate::{
+    Context,
+    service::refusal::{MaybeRefusal, ServiceError},
+};
 
 /// Maximum encoded size of a broadcast message, in bytes.
 const MAX_MESSAGE_SIZE: usize = 1 << 20;
@@ -36,7 +41,7 @@ const MAX_KEY_LEN: usize = 256;
 /// A pub/sub topic that delivers messages to all current subscribers, on any node.
 ///
 /// Obtain one by taking it as a factory parameter. The message type `M` identifies the topic, so all modules that take
-/// a `Broadcast<Price>` share the same topic. `Broadcast` is cheap to clone.
+/// a `Broadcast<Price>` share the same topic. `M` is a protobuf message, or a serde type that derives `Event`. `Broadcast` is cheap to clone.
 ///
 /// Messages are not persisted. Subscribers receive each sender's messages in order, and receive a [`Gap`] whenever they
 /// may have missed some.
@@ -83,13 +88,30 @@ pub struct Subscription<M> {
     _messages: PhantomData<fn() -> M>,
 }
 
+/// The result of reading a state through the handle of a protobuf or Rust service.
+pub trait StateRead<M> {
+    fn into_state(self) -> Result<M, Status>;
+}
+
+impl<M> StateRead<M> for Result<Response<M>, Status> {
+    fn into_state(self) -> Result<M, Status> {
+        self.map(Response::into_inner)
+    }
+}
+
+impl<M, E: MaybeRefusal> StateRead<M> for Result<M, ServiceError<E>> {
+    fn into_state(self) -> Result<M, Status> {
+        self.map_err(Status::from)
+    }
+}
+
 fn bounded_key(key: &(impl AsKey + ?Sized)) -> Key {
     key.with_bytes(
         |key| if key.len() > MAX_KEY_LEN { Key::new(&blake3::hash(key).as_bytes()[..]) } else { Key::new(key) },
     )
 }
 
-impl<M: Name + Default + 'static> Broadcast<M> {
+impl<M: Event> Broadcast<M> {
     #[doc(hidden)]
     pub fn of(hub: &Arc<BroadcastHub>) -> Self {
         Self { hub: Arc::clone(hub), topic: hub.open::<M>(), owner: None, _messages: PhantomData }
@@ -113,9 +135,9 @@ impl<M: Name + Default + 'static> Broadcast<M> {
     /// method fails, the message is discarded. If the commit fails, subscribers receive a [`Gap`] instead.
     ///
     /// # Errors
-    /// Returns `RESOURCE_EXHAUSTED` if the encoded message is larger than 1 MiB.
+    /// Returns `RESOURCE_EXHAUSTED` if the encoded message is larger than 1 MiB, or `INTERNAL` if JSON cannot represent it.
     pub fn send(&self, key: &(impl AsKey + ?Sized), message: M) -> Result<(), Status> {
-        let size = message.encoded_len();
+        let size = message.wire_size()?;
         if size > MAX_MESSAGE_SIZE {
             let problem = format!(
                 "`{}` broadcast message is {size} bytes, which exceeds the limit of {MAX_MESSAGE_SIZE}",
@@ -130,13 +152,13 @@ impl<M: Name + Default + 'static> Broadcast<M> {
             let topic = Arc::clone(&self.topic);
             chain::after_commit(Box::new(move |commit| match commit {
                 CommitOutcome::Succeeded => {
-                    topic.send(&key, message, sender);
+                    topic.send_sized(&key, message, size, sender);
                     hub.enforce_limit();
                 }
                 CommitOutcome::Unknown => topic.send_gap(&key),
             }));
         } else {
-            self.topic.send(&key, message, sender);
+            self.topic.send_sized(&key, message, size, sender);
             self.hub.enforce_limit();
         }
         Ok(())
@@ -193,13 +215,14 @@ impl<M: Name + Default + 'static> Broadcast<M> {
     pub fn watch<K, R, F>(
         &self,
         key: &K,
-        read: R,
+        mut read: R,
     ) -> impl Stream<Item = Result<Arc<M>, Status>> + Unpin + use<M, K, R, F>
     where
         K: AsKey + ?Sized,
         R: FnMut() -> F,
-        F: Future<Output = Result<Response<M>, Status>>,
+        F: Future<Output: StateRead<M>>,
     {
+        let read = move || read().map(StateRead::into_state);
         let watcher = StateWatcher::new(self.hub.subscribe(&self.topic, bounded_key(key), Retention::Latest), read);
         Box::pin(stream::try_unfold(watcher, |mut watcher| async move { Ok(Some((watcher.next().await?, watcher))) }))
     }

@@ -3,14 +3,19 @@
 use std::{
     any::{Any, TypeId, type_name},
     future::Future,
+    marker::PhantomData,
     sync::Arc,
 };
 
 use bytes::Bytes;
-use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
+use futures_util::{
+    FutureExt as _, TryFutureExt as _,
+    future::{self, BoxFuture},
+};
 use outpost_call::{
     broadcast::hub::BroadcastHub,
     call::{handle::Handle, route::Route, table::ServiceTable},
+    context::wire::Event,
     host::local::{Local, TonicService},
 };
 use outpost_core::{BoxError, config::ModuleConfig};
@@ -26,6 +31,7 @@ use crate::{
     data::StateType,
     direct_of,
     resource::{Resource, Resources},
+    service::definition::ServiceDefinition,
     state_factory::StateFactory,
 };
 
@@ -38,6 +44,9 @@ pub struct Requirements {
     /// Deserializer for the module's configuration, if the factory takes a `Config`.
     #[doc(hidden)]
     pub config: Option<ModuleConfig>,
+    /// Type ID and type name of the `T` in each `Config<T>` parameter.
+    #[doc(hidden)]
+    pub config_types: Vec<(TypeId, &'static str)>,
     /// A constructor for each state parameter.
     #[doc(hidden)]
     pub states: Vec<StateFactory>,
@@ -47,12 +56,30 @@ pub struct Requirements {
     /// Fully qualified names of the events that the module publishes.
     #[doc(hidden)]
     pub events: Vec<String>,
+    /// The type of each event that the module publishes or broadcasts.
+    #[doc(hidden)]
+    pub event_types: Vec<EventType>,
     /// Whether the module makes one-way calls.
     #[doc(hidden)]
     pub sends: bool,
     /// The state type of each `Queries` parameter.
     #[doc(hidden)]
     pub queried: Vec<StateType>,
+}
+
+/// The Rust type behind the name of an event.
+#[derive(Debug, Clone)]
+pub struct EventType {
+    pub name: String,
+    pub id: TypeId,
+    pub type_name: &'static str,
+    pub is_serde: bool,
+}
+
+impl EventType {
+    pub fn of<M: Event>() -> Self {
+        Self { name: M::event_name(), id: TypeId::of::<M>(), type_name: type_name::<M>(), is_serde: M::IS_SERDE }
+    }
 }
 
 /// The inputs from which the factory parameters of one module instance are extracted.
@@ -86,7 +113,7 @@ pub struct FactoryInputs {
 ///
 /// This trait is implemented for generated handles, [`Config`], [`State`], `Outbox`,
 /// `Topic`, `JobQueue`, `Queries`,
-/// `PrefixDeleter`, [`Broadcast`], [`Resource`] and [`Context`].
+/// `PrefixDeleter`, [`Broadcast`], [`Resource`] and [`Context`]. To take a struct of them, derive `Dependencies`.
 ///
 /// `S` is the source that the parameter is extracted from. Functions passed to `App::provide`
 /// and `App::command` do not belong to a module, so they use a different source and accept a
@@ -97,9 +124,9 @@ pub struct FactoryInputs {
     note = "a module factory can take generated handles (such as `CartHandle`), `outpost::Config<T>`, \
          `outpost::State<T>` where `T: Snapshot`, `outpost::Outbox<H>`, `outpost::Topic<M>`, \
          `outpost::JobQueue<H>`, `outpost::Queries<T>`, `outpost::PrefixDeleter`, `outpost::Broadcast<M>`, \
-         `outpost::Resource<T>` and `outpost::Context`",
+         `outpost::Resource<T>`, `outpost::Context`, and structs that derive `outpost::Dependencies`",
     note = "the `T` of a `Config<T>` must implement `Clone`, `Serialize` and `Deserialize`",
-    note = "`M` must be a protobuf message that implements `prost::Name`",
+    note = "the `M` of a `Topic<M>` or a `Broadcast<M>` must derive `outpost::Event`, or be a protobuf message",
     note = "a resource factory can take `Config<T>`, `Resource<T>` or `Metrics`, and a command can take `Resource<T>` or \
          `Arguments`"
 )]
@@ -108,6 +135,17 @@ pub trait Parameter<S = FactoryInputs>: Sized + Send {
     fn declare(requirements: &mut Requirements);
     #[doc(hidden)]
     fn take(inputs: &mut S) -> Self;
+}
+
+/// The functions of a [`Parameter`].
+pub struct ParameterFunctions<P> {
+    pub declare: fn(&mut Requirements),
+    pub take: fn(&mut FactoryInputs) -> P,
+}
+
+/// Returns the functions of a field of a `Dependencies` struct. Going through here reports an invalid field only once.
+pub fn parameter<P: Parameter>() -> ParameterFunctions<P> {
+    ParameterFunctions { declare: P::declare, take: P::take }
 }
 
 // Without this attribute, the compiler would report every invalid parameter as not implementing `Handle`.
@@ -140,6 +178,7 @@ where
 {
     fn declare(requirements: &mut Requirements) {
         requirements.config = Some(ModuleConfig::of::<T>());
+        requirements.config_types.push((TypeId::of::<T>(), type_name::<T>()));
     }
 
     fn take(inputs: &mut FactoryInputs) -> Self {
@@ -158,8 +197,10 @@ impl<T: Send + Sync + 'static> Parameter for Resource<T> {
     }
 }
 
-impl<M: prost::Name + Default + 'static> Parameter for Broadcast<M> {
-    fn declare(_: &mut Requirements) {}
+impl<M: Event> Parameter for Broadcast<M> {
+    fn declare(requirements: &mut Requirements) {
+        requirements.event_types.push(EventType::of::<M>());
+    }
 
     fn take(inputs: &mut FactoryInputs) -> Self {
         Self::of(&inputs.topics).owned_by(inputs.class.is_some().then(|| inputs.context.clone()))
@@ -186,7 +227,7 @@ pub trait Factory<P, S = FactoryInputs>: Send + Sync + 'static {
     #[doc(hidden)]
     fn declare(requirements: &mut Requirements);
     #[doc(hidden)]
-    fn build(&self, inputs: S) -> BoxFuture<'static, Result<Self::Output, BoxError>>;
+    fn build(&self, inputs: &mut S) -> BoxFuture<'static, Result<Self::Output, BoxError>>;
 }
 
 // Use separate bounds for the function's signature and its parameters, so that compiler errors point at the one that is
@@ -198,8 +239,8 @@ impl<F: AsyncFunction<P>, P: Parameters<S>, S> Factory<P, S> for F {
         P::declare(requirements);
     }
 
-    fn build(&self, mut inputs: S) -> BoxFuture<'static, Result<F::Built, BoxError>> {
-        self.call_with(P::take(&mut inputs))
+    fn build(&self, inputs: &mut S) -> BoxFuture<'static, Result<F::Built, BoxError>> {
+        self.call_with(P::take(inputs))
     }
 }
 
@@ -225,6 +266,75 @@ pub trait Constructor<P>: Send + Sync + 'static {
     type Output;
 
     fn construct(&self, parameters: P) -> Self::Output;
+}
+
+/// A value that the constructor of `Module::service` can return.
+///
+/// The compiler infers `K`, which only serves to keep the impls from overlapping.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a service",
+    label = "this returns a `{Self}`",
+    note = "add `#[outpost::service]` to its `impl` block; if its methods take an `Entity`, register it with \
+         `Module::entities`",
+    note = "the constructor can also be async, or return a `Result<_, E>` where `E: Into<outpost::BoxError>`"
+)]
+pub trait IntoServices<K>: Send + 'static {
+    type Services: ServiceSet;
+
+    /// Finishes the construction.
+    fn into_services(self) -> BoxFuture<'static, Result<Self::Services, BoxError>>;
+}
+
+/// Marks a value that needs no further construction.
+#[derive(Debug)]
+pub struct Ready;
+
+/// Marks a `Result`.
+#[derive(Debug)]
+pub struct Fallible<K>(PhantomData<K>);
+
+/// Marks a future.
+#[derive(Debug)]
+pub struct Async<K>(PhantomData<K>);
+
+impl<S: ServiceSet> IntoServices<Ready> for S {
+    type Services = S;
+
+    fn into_services(self) -> BoxFuture<'static, Result<S, BoxError>> {
+        Box::pin(future::ok(self))
+    }
+}
+
+impl<K, S: IntoServices<K>, E: Into<BoxError> + Send + 'static> IntoServices<Fallible<K>> for Result<S, E> {
+    type Services = S::Services;
+
+    fn into_services(self) -> BoxFuture<'static, Result<S::Services, BoxError>> {
+        self.map_or_else(|error| future::err(error.into()).boxed(), S::into_services)
+    }
+}
+
+impl<K, S: IntoServices<K>, F: Future<Output = S> + Send + 'static> IntoServices<Async<K>> for F {
+    type Services = S::Services;
+
+    fn into_services(self) -> BoxFuture<'static, Result<S::Services, BoxError>> {
+        Box::pin(async move {
+            let services = self.await.into_services();
+            services.await
+        })
+    }
+}
+
+/// A tuple of parameters that is taken as one.
+pub struct ParameterList<P>(pub P);
+
+impl<P: Parameters<FactoryInputs> + Send> Parameter for ParameterList<P> {
+    fn declare(requirements: &mut Requirements) {
+        P::declare(requirements);
+    }
+
+    fn take(inputs: &mut FactoryInputs) -> Self {
+        Self(P::take(inputs))
+    }
 }
 
 /// A tuple of [`Parameter`]s.
@@ -299,24 +409,33 @@ pub struct BuiltService {
     pub local: Local,
 }
 
-/// One or more tonic servers returned by a factory. Use [`services`] to combine several servers.
+/// One or more services returned by a factory. Use [`services`] to combine several.
 ///
-/// This trait is implemented for any service that tonic's `Router` accepts, including generated servers such as
+/// `#[outpost::service]` implements this trait for its type. It is also implemented for any service that tonic's `Router` accepts, including generated servers such as
 /// `FooServer`, servers with an interceptor, and hand-written services. To wrap a server in layers, use
 /// `tonic::service::LayerExt::named_layer`, which preserves the service name.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is not a tonic server",
-    note = "a factory must return a server such as `FooServer`, optionally wrapped in an interceptor or in \
+    message = "`{Self}` is not a service",
+    note = "add `#[outpost::service]` to its `impl` block; if its methods take an `Entity`, register it with \
+         `Module::entities`",
+    note = "a factory can also return a tonic server such as `FooServer`, optionally wrapped in an interceptor or in \
          `tonic::service::LayerExt::named_layer`; to return several, use `outpost::services(a).and(b)`",
     note = "use `Module::web` for a factory that returns a router, or `Module::worker` for one that returns `()`"
 )]
 pub trait ServiceSet: Send + 'static {
     #[doc(hidden)]
     fn names() -> Vec<&'static str>;
+
+    /// Returns those of the services that are defined in Rust.
+    #[doc(hidden)]
+    fn definitions() -> Vec<&'static ServiceDefinition> {
+        Vec::new()
+    }
     #[doc(hidden)]
     fn into_built(self) -> Vec<BuiltService>;
 }
 
+#[diagnostic::do_not_recommend]
 impl<S, B> ServiceSet for S
 where
     S: tower::Service<http::Request<Body>, Response = http::Response<B>> + NamedService,
@@ -380,6 +499,10 @@ impl<A: ServiceSet, B: ServiceSet> ServiceSet for Services<A, B> {
         [A::names(), B::names()].concat()
     }
 
+    fn definitions() -> Vec<&'static ServiceDefinition> {
+        [A::definitions(), B::definitions()].concat()
+    }
+
     fn into_built(self) -> Vec<BuiltService> {
         self.0.into_built().into_iter().chain(self.1.into_built()).collect()
     }
@@ -392,7 +515,7 @@ pub struct ErasedFactory {
     pub config: Option<ModuleConfig>,
 }
 
-type BuildFn = dyn Fn(FactoryInputs) -> BoxFuture<'static, Result<Vec<BuiltService>, BoxError>> + Send + Sync;
+type BuildFn = dyn Fn(&mut FactoryInputs) -> BoxFuture<'static, Result<Vec<BuiltService>, BoxError>> + Send + Sync;
 
 impl ErasedFactory {
     /// Erases the type of `factory`, using `services` to convert its output into a list of services.
@@ -402,5 +525,22 @@ impl ErasedFactory {
         services: impl FnOnce(F::Output) -> Vec<BuiltService> + Clone + Send + Sync + 'static,
     ) -> Self {
         Self { build: Arc::new(move |inputs| factory.build(inputs).map_ok(services.clone()).boxed()), config }
+    }
+
+    /// Returns a factory that builds the services of this one, and then those of `next`.
+    #[must_use]
+    pub fn and(self, next: Self) -> Self {
+        let config = self.config.or(next.config);
+        let build = move |inputs: &mut FactoryInputs| {
+            let first = (self.build)(inputs);
+            let second = (next.build)(inputs);
+            async move {
+                let mut services = first.await?;
+                services.extend(second.await?);
+                Ok(services)
+            }
+            .boxed()
+        };
+        Self { build: Arc::new(build), config }
     }
 }

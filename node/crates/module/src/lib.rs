@@ -32,6 +32,7 @@ mod program_error;
 mod provider;
 pub mod queue_options;
 mod resource;
+pub mod service;
 mod sharding;
 mod shared;
 mod start;

@@ -133,7 +133,9 @@ impl NodeFunction {
             name: name.to_owned(),
             output: (TypeId::of::<F::Output>(), type_name::<F::Output>()),
             requirements,
-            run: Box::new(move |inputs| function.build(inputs).map_ok(|built| Arc::new(built) as AnyResource).boxed()),
+            run: Box::new(move |mut inputs| {
+                function.build(&mut inputs).map_ok(|built| Arc::new(built) as AnyResource).boxed()
+            }),
         }
     }
 

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use outpost_call::call::shard::key_field::{KeyReader, ShardLookup, ShardRouter};
+use outpost_call::{
+    call::shard::key_field::{KeyReader, ShardLookup, ShardRouter},
+    context::web::{self, WebMethod},
+};
 use outpost_core::BoxError;
 use outpost_placement::{KeyField, MethodKeys, Sharding};
 use outpost_proto::{descriptors, routing::Routing, shard::MAX_SHARDS};
@@ -59,7 +62,7 @@ pub enum ShardingError {
     DuplicateRouting { path: String },
     #[error(
         "method {path} has no shard key; add `option (outpost.v1.key) = \"FIELD\";` to the service or call \
-         `.key(\"FIELD\")` on `Shards`, or {}",
+         `.key(\"FIELD\")` on `Shards`, add a `Key` parameter to a Rust method, or {}",
         routing_hint(.method)
     )]
     MissingKey { path: String, method: String },
@@ -150,6 +153,11 @@ impl Shards {
         let mut keys = MethodKeys::default();
         let mut unused = self.methods.clone();
         for name in services {
+            // HTTP requests have no key, so the routes of any shard can serve them.
+            if web::is_service(name) {
+                router.methods.extend(WebMethod::ALL.map(|method| (method.path(name), ShardLookup::Any)));
+                continue;
+            }
             let set = sets.get(name.as_str()).copied().unwrap_or_default();
             let pool = descriptors::decode(set).map_err(|error| ShardingError::InvalidDescriptors(error.into()))?;
             let Some(service) = pool.get_service_by_name(name) else {

@@ -37,10 +37,14 @@ pub async fn start(
 ) -> Result<(), StartError> {
     let mut running = JoinSet::new();
     let mut unfinished = HashMap::new();
-    for (position, (index, factory, inputs)) in factories.into_iter().enumerate() {
+    for (position, (index, factory, mut inputs)) in factories.into_iter().enumerate() {
         let context = CallContext::for_factory(StartingModule { index: index as u32, node: waits.node });
         let tasks = inputs.context.tasks.clone();
-        let limited = LIMITS.scope(limits, async move { (factory.build)(inputs).await });
+        let limited = LIMITS.scope(limits, async move {
+            let build = (factory.build)(&mut inputs);
+            drop(inputs);
+            build.await
+        });
         // Format the error inside the task, because its `Display` impl is module code and may panic.
         let built = limited.map(move |built| (position, built.map_err(|error| with_causes(&*error))));
         let task = running.spawn(async move { tasks.execute(crate::FACTORY, context, built).await });

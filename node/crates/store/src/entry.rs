@@ -156,6 +156,13 @@ impl OutboxEntry {
         }
     }
 
+    /// Returns the encoded request for the entry's method.
+    pub fn method_request(&self) -> Bytes {
+        let Some(reply) = &self.reply else { return self.request.clone() };
+        let key = Bytes::copy_from_slice(&self.key);
+        Reply { key, request: self.request.clone(), ..Reply::clone(reply) }.encode_to_vec().into()
+    }
+
     /// Returns the value to store in the `request` column of a new entry.
     pub fn request_column(&self) -> Bytes {
         let envelope = Envelope {

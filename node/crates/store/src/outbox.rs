@@ -190,6 +190,29 @@ impl StoreDatabase {
         Ok(rows.into_iter().map(|mut row| (row.text(), row.text(), row.number().cast_unsigned())).collect())
     }
 
+    /// Returns the `limit` oldest and the `limit` newest entries that `module` has for `method`, other than dead letters.
+    ///
+    /// This reads the module's entire backlog.
+    pub async fn sample_entries(&self, module: &str, method: &str, limit: i64) -> Result<Vec<OutboxEntry>, StoreError> {
+        macro_rules! read {
+            ($order:literal) => {
+                concat!(
+                    "SELECT ",
+                    columns!("request"),
+                    " FROM outpost_outbox WHERE module = $1 AND method = $2 AND due_ms <> $3 ORDER BY at_ms ",
+                    $order,
+                    " LIMIT $4"
+                )
+            };
+        }
+        let mut entries = Vec::new();
+        for read in [read!("ASC"), read!("DESC")] {
+            let values = vec![module.into(), method.into(), DEAD_LETTER.into(), limit.into()];
+            entries.extend(self.query(read, values).await?.into_iter().map(|row| read_entry(module, row)));
+        }
+        Ok(entries)
+    }
+
     pub async fn count_entries(&self, module: &str) -> Result<u64, StoreError> {
         self.count("SELECT count(*) FROM outpost_outbox WHERE module = $1", module).await
     }

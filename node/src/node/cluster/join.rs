@@ -30,7 +30,7 @@ use outpost_core::{
     executor::Standby,
     machine::{Runtimes, TcpListener, disk, hardware, watchdog},
 };
-use outpost_module::StartError;
+use outpost_module::{StartError, service::definition::ServiceDefinition};
 use outpost_placement::{Interface, ModuleDeclaration, MoveLimits, Node as Record, Registration};
 use outpost_proto::{
     cluster::v1::handoff_server::HandoffServer,
@@ -64,6 +64,8 @@ pub(crate) struct ProgramDeclaration {
     pub(crate) modules: BTreeMap<ModuleName, ModuleDeclaration>,
     /// Interfaces that have descriptors, keyed by digest.
     pub(crate) interfaces: BTreeMap<String, Interface>,
+    /// The services that are defined in Rust, each with its module.
+    pub(crate) rust_services: Vec<(ModuleName, &'static ServiceDefinition)>,
 }
 
 /// Everything a node needs in order to join a cluster.
@@ -346,6 +348,7 @@ impl Joiner<'_> {
             log: self.log.clone(),
             registration,
             interfaces: self.declaration.interfaces.clone(),
+            rust_services: self.declaration.rust_services.clone(),
             versions: Arc::clone(&view.versions),
             database: self.database.clone(),
             workers: self.runtimes.workers.clone(),

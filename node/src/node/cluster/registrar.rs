@@ -4,11 +4,13 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use outpost_cluster::Log;
 use outpost_core::machine::Threads;
-use outpost_module::StartError;
+use outpost_entity::delivery::sample::{StoredCall, stored_calls};
+use outpost_module::{StartError, service::definition::ServiceDefinition};
 use outpost_placement::{
-    Command, CompatChecker, Incompatibility, Interface, Registration, Rejection, State,
-    versions::{RemovedMethod, removed_methods},
+    Command, CompatChecker, Incompatibility, Interface, Override, Registration, Rejection, State,
+    versions::{RemovedMethod, is_new_release, removed_methods},
 };
+use outpost_proto::{compat, id::ModuleName};
 use outpost_server::NodeInfo;
 use outpost_store::database::StoreDatabase;
 use tokio::time::{Instant, sleep};
@@ -23,6 +25,8 @@ pub(super) struct Registrar {
     pub(super) registration: Registration,
     /// The program's interfaces that have descriptors, keyed by digest.
     pub(super) interfaces: BTreeMap<String, Interface>,
+    /// The program's services that are defined in Rust, each with its module.
+    pub(super) rust_services: Vec<(ModuleName, &'static ServiceDefinition)>,
     pub(super) versions: Arc<CompatChecker>,
     /// The database, if a module uses the store.
     pub(super) database: Option<Arc<StoreDatabase>>,
@@ -46,6 +50,7 @@ impl Registrar {
             let state = self.log.current_state();
             let mut found = self.versions.incompatibilities(&state, node, record, &self.interfaces, cfg!(dev_profile));
             found.extend(self.check_removed_methods(&state).await?);
+            found.extend(self.check_stored_calls(&state).await?);
             let (allowed, rejected): (Vec<_>, Vec<_>) =
                 found.into_iter().partition(|it| record.overrides.contains(&it.allowed_by));
             if !rejected.is_empty() {
@@ -60,6 +65,7 @@ impl Registrar {
                     for Incompatibility { problem, allowed_by } in allowed {
                         tracing::warn!(problem, %allowed_by, "accepting incompatible change listed in `cluster.allow_incompatible`");
                     }
+                    self.log_opaque_types(&state);
                     return Ok(index);
                 }
                 // Another version has joined in the meantime, so repeat the checks.
@@ -94,6 +100,68 @@ impl Registrar {
         }
     }
 
+    /// Finds the calls in the store that this version's Rust methods would not understand.
+    ///
+    /// Comparing interfaces doesn't cover them: a job can be older than any running version, and the comparison cannot
+    /// see into every type.
+    async fn check_stored_calls(&self, state: &State) -> Result<Vec<Incompatibility>, StartError> {
+        let Registration { node, record, .. } = &self.registration;
+        let mut found: Vec<Incompatibility> = Vec::new();
+        let Some(database) = &self.database else { return Ok(found) };
+        if self.rust_services.is_empty() || !is_new_release(state, record) {
+            return Ok(found);
+        }
+        let service_of =
+            |method: &str| self.rust_services.iter().find(|(_, it)| method.split('/').nth(1) == Some(it.name));
+        let with_entities = self.rust_services.iter().filter(|(_, service)| service.has_entities);
+        let modules: Vec<&str> = with_entities.map(|(module, _)| module.as_str()).collect();
+        let sample = stored_calls(database, &modules, |method| service_of(method).is_some());
+        let calls = self.workers.around(sample).await.map_err(|error| {
+            StartError::Store(format!(
+                "failed to check the stored calls: {error}; restart the node once the store is reachable"
+            ))
+        })?;
+        let removed = removed_methods(state, node, record, &self.interfaces);
+        for StoredCall { method, request, is_reply } in calls {
+            let Some((module, service)) = service_of(&method) else { continue };
+            let checked = match service.method(&method) {
+                Some(definition) => (definition.request.check_stored)(request),
+                // A reply has a fallback, and the removal of a retired method has its own check.
+                None if is_reply || RemovedMethod::for_call(&removed, &method).is_some() => Ok(()),
+                None => Err("the method does not exist".to_owned()),
+            };
+            let allowed_by = Override::for_stored_calls(module, &method, record);
+            if let Err(error) = checked
+                && found.iter().all(|it| it.allowed_by != allowed_by)
+            {
+                let problem = format!(
+                    "{module}: this version cannot run a stored call to {method}: {error}; keep the method compatible \
+                     until `outpost delivery list` shows that such calls have completed"
+                );
+                found.push(Incompatibility { problem, allowed_by });
+            }
+        }
+        Ok(found)
+    }
+
+    /// At the start of a rollout, logs the types whose compatibility could not be checked.
+    fn log_opaque_types(&self, state: &State) {
+        if self.rust_services.is_empty()
+            || state.programs().next().is_none()
+            || !is_new_release(state, &self.registration.record)
+        {
+            return;
+        }
+        let services: Vec<_> = self.interfaces.values().flat_map(|it| it.services().unwrap_or_default()).collect();
+        let types: Vec<String> = compat::opaque_types(&services).into_keys().collect();
+        if !types.is_empty() {
+            tracing::info!(
+                types = types.join(", "),
+                "the compatibility check cannot see into some types of Rust services"
+            );
+        }
+    }
+
     /// Finds methods that were removed in this version but still have pending deliveries.
     ///
     /// # Errors
@@ -107,7 +175,7 @@ impl Registrar {
         for RemovedMethod { module, path, allowed_by, .. } in removed.iter().filter(|it| it.is_in_use) {
             let problem = format!(
                 "{module}: this version removes {path}, which still receives events; first release a version that \
-                 marks it with `option (outpost.v1.retired) = true;`"
+                 marks it with `#[retired]` or `option (outpost.v1.retired) = true;`"
             );
             found.push(Incompatibility { problem, allowed_by: allowed_by.clone() });
         }

@@ -17,6 +17,7 @@ use super::{
     topic::BroadcastTopic,
     unread::{ErasedMessage, MAX_UNREAD_BYTES, UnreadTracker},
 };
+use crate::context::wire::Event;
 
 /// How long to wait for a peer to acknowledge a sync before closing its stream.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(2);
@@ -67,9 +68,9 @@ pub struct TopicSubscriber {
 
 impl BroadcastHub {
     /// Opens the topic for message type `M` on behalf of a local module.
-    pub fn open<M: prost::Name + Default + 'static>(&self) -> Arc<BroadcastTopic> {
-        let topic = self.topic(&M::full_name());
-        topic.decode.get_or_init(|| |encoded| Some(Arc::new(M::decode(encoded).ok()?) as ErasedMessage));
+    pub fn open<M: Event>(&self) -> Arc<BroadcastTopic> {
+        let topic = self.topic(&M::event_name());
+        topic.decode.get_or_init(|| |encoded| Some(Arc::new(M::from_wire(encoded).ok()?) as ErasedMessage));
         topic
     }
 

@@ -22,6 +22,7 @@ use super::{
     shared_read::{ReadPacer, ReadRole, SharedRead},
     unread::{ErasedMessage, UnreadTracker},
 };
+use crate::context::wire::Encode;
 
 /// The outgoing queue for a peer that subscribes to this node's broadcasts.
 pub(super) type Feed = Arc<OutboundQueue<FeedItem>>;
@@ -88,15 +89,23 @@ impl BroadcastTopic {
 
     /// Publishes a message from this node. The message is encoded at most once, and only if a peer is subscribed.
     pub fn send<M: prost::Message + 'static>(&self, key: &Key, message: M, sender: Option<TopicSender>) {
+        let bytes = message.encoded_len();
+        self.send_sized(key, message, bytes, sender);
+    }
+
+    /// Publishes a message whose encoded size is known to be `bytes`.
+    pub fn send_sized<M: Encode + 'static>(&self, key: &Key, message: M, bytes: usize, sender: Option<TopicSender>) {
         self.stats.sent.fetch_add(1, Relaxed);
         let mut keys = self.keys.lock();
         let Some(listeners) = keys.get_mut(key) else { return };
         if !listeners.feeds.is_empty() {
-            let encoded = TopicMessage { to: Some(self.address(key)), message: message.encode_to_vec().into(), sender };
-            listeners.forward(&Item::Message(encoded));
+            let to = self.address(key);
+            listeners.forward(&match message.to_wire() {
+                Ok(encoded) => Item::Message(TopicMessage { to: Some(to), message: encoded.into(), sender }),
+                Err(_) => Item::Gap(to),
+            });
             self.stats.forwarded.fetch_add(listeners.feeds.len() as u64, Relaxed);
         }
-        let bytes = message.encoded_len();
         self.deliver(listeners, Ok(Arc::new(message)), bytes, sender);
     }
 

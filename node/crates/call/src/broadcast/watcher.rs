@@ -12,7 +12,7 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, sleep_until, timeout_at},
 };
-use tonic::{Response, Status};
+use tonic::Status;
 
 use super::{
     hub::TopicSubscriber,
@@ -32,7 +32,7 @@ pub struct StateWatcher<R> {
     has_read: bool,
 }
 
-impl<M: Send + Sync + 'static, R: FnMut() -> F, F: Future<Output = Result<Response<M>, Status>>> StateWatcher<R> {
+impl<M: Send + Sync + 'static, R: FnMut() -> F, F: Future<Output = Result<M, Status>>> StateWatcher<R> {
     pub fn new(subscriber: TopicSubscriber, read: R) -> Self {
         Self { subscriber, read, has_read: false }
     }
@@ -55,9 +55,7 @@ impl<M: Send + Sync + 'static, R: FnMut() -> F, F: Future<Output = Result<Respon
             let is_superseded = self.subscriber.inbox.skip_to(snapshot.position);
             if !is_superseded {
                 return typed(snapshot.state).map_err(|Gap| {
-                    Status::internal(
-                        "broadcast message has an unexpected type; two message types share the same protobuf name",
-                    )
+                    Status::internal("broadcast message has an unexpected type; two message types share the same name")
                 });
             }
         }
@@ -100,7 +98,7 @@ impl<M: Send + Sync + 'static, R: FnMut() -> F, F: Future<Output = Result<Respon
             match (self.read)().await {
                 Err(status) if is_transient(&status) => {}
                 read => {
-                    let state = Arc::new(read?.into_inner());
+                    let state = Arc::new(read?);
                     // Wait for in-flight messages that the read has overtaken. If they arrived later, the stream would
                     // go back in time.
                     hub.sync().await;
@@ -119,7 +117,7 @@ async fn wait_for_outcome(deadline: Instant, mut outcome: watch::Receiver<ReadOu
     outcome.borrow().clone()
 }
 
-/// Downcasts a message to its concrete type. This only fails if two message types share the same protobuf name.
+/// Downcasts a message to its concrete type. This only fails if two message types share the same name.
 pub fn typed<M: Send + Sync + 'static>(message: ErasedMessage) -> Result<Arc<M>, Gap> {
     message.downcast().map_err(|_| Gap)
 }

@@ -22,7 +22,6 @@ use bytes::Bytes;
 use futures_util::{TryFutureExt as _, future::BoxFuture};
 use http::uri::PathAndQuery;
 use outpost_proto::{id::ModuleName, shard::AsKey};
-use prost::{DecodeError, Message};
 use tokio::time::Instant;
 use tonic::{
     Code, Extensions, Request, Response, Status, codec::Codec, codegen::tokio_stream::Stream, metadata::MetadataMap,
@@ -47,9 +46,10 @@ use crate::{
         direct_response::{BoxStream, CallFuture, strip_reserved},
         error::{CallError, cause},
         headers,
-        message::{AnyMessage, PREFIX, decode_error},
+        message::{AnyMessage, PREFIX},
         origin::CallOrigin,
         trace::{TRACEPARENT, Trace},
+        wire::{Decode, Encode},
     },
     host::{
         admission::BufferedRequest,
@@ -63,7 +63,7 @@ use transport::{HandleTransport, SlotTransport, TransportKind};
 pub type Method<L, Req, Res> = for<'a> fn(&'a L, Req) -> CallFuture<'a, Res>;
 
 /// Decodes a response message into a variable of the caller.
-type Decode<'a> = dyn FnMut(Bytes) -> Result<(), DecodeError> + Send + 'a;
+type DecodeInto<'a> = dyn FnMut(Bytes) -> Result<(), Status> + Send + 'a;
 
 /// Boxes a response stream. This allocates once per call, not once per message.
 pub fn box_stream<T>(stream: impl Stream<Item = Result<T, Status>> + Send + 'static) -> BoxStream<T> {
@@ -115,6 +115,16 @@ impl Route {
         request: &mut Request<T>,
     ) -> Result<HandleCall<'_>, Status> {
         self.begin_at::<L, T>(ShardSlot(&self.slot), path, request)
+    }
+
+    /// Returns the shard for a call that any of them can serve, preferring one on this node.
+    #[inline]
+    #[must_use]
+    pub fn any_shard(&self) -> ShardSlot<'_> {
+        match self.slot.router() {
+            None => ShardSlot(&self.slot),
+            Some(_) => ShardSlot(self.slot.shard_of(self.slot.near_hash())),
+        }
     }
 
     /// Returns the shard that owns `key`. `field` is the name of the key field, for use in error messages.
@@ -384,7 +394,7 @@ impl HandleCall<'_> {
         }))
     }
 
-    /// Makes a unary call with prost messages.
+    /// Makes a unary call with messages that Outpost encodes itself.
     ///
     /// This behaves like [`HandleCall::unary`], with two optimizations. A call to a remote module uses the [fast
     /// path](crate::call::fast_path) when possible, and a call to a local module with a budget invokes `method` without
@@ -400,8 +410,8 @@ impl HandleCall<'_> {
     ) -> BoxFuture<'c, Result<Response<Res>, Status>>
     where
         L: ?Sized + Send + Sync + 'static,
-        Req: Message + 'static,
-        Res: Message + Default + 'static,
+        Req: Encode + 'static,
+        Res: Decode + 'static,
     {
         if let SlotTarget::Local(local) = &**self.target
             && local.has_budget()
@@ -409,7 +419,7 @@ impl HandleCall<'_> {
             && let Some(service) = local.local_trait::<L>()
         {
             return Box::pin(async move {
-                let size = request.get_ref().encoded_len();
+                let size = request.get_ref().size_hint();
                 let mut extensions = Extensions::default();
                 let whole =
                     BufferedRequest { headers: request.metadata_mut().as_mut(), extensions: &mut extensions, size };
@@ -424,20 +434,23 @@ impl HandleCall<'_> {
         self.encoded(request)
     }
 
-    /// Makes a unary call with prost messages that are always encoded, even if the module is local.
+    /// Makes a unary call with messages that are always encoded, even if the module is local.
     ///
     /// # Errors
     ///
     /// Returns the same errors as [`HandleCall::unary`].
     pub fn encoded<Req, Res>(&self, request: Request<Req>) -> BoxFuture<'_, Result<Response<Res>, Status>>
     where
-        Req: Message + 'static,
-        Res: Message + Default + 'static,
+        Req: Encode + 'static,
+        Res: Decode + 'static,
     {
-        let request = request.map(|message| Box::new(message) as Box<dyn AnyMessage>);
+        let (metadata, extensions, message) = request.into_parts();
+        let request = message.into_message().map(|message| Request::from_parts(metadata, extensions, message));
         Box::pin(async move {
-            let mut message = Res::default();
-            let metadata = self.call_encoded(request, &mut |encoded| message.merge(encoded)).await?;
+            let mut message = None;
+            let mut decode = |encoded| Res::from_wire(encoded).map(|decoded| message = Some(decoded));
+            let metadata = self.call_encoded(request?, &mut decode).await?;
+            let message = message.expect("a call only succeeds if its response was decoded");
             Ok(Response::from_parts(metadata, message, Extensions::default()))
         })
     }
@@ -448,7 +461,7 @@ impl HandleCall<'_> {
     async fn call_encoded(
         &self,
         mut request: Request<Box<dyn AnyMessage>>,
-        decode: &mut Decode<'_>,
+        decode: &mut DecodeInto<'_>,
     ) -> Result<MetadataMap, Status> {
         let Some(fast_path) = self.fast_path() else { return self.message_via(self.via(), request, decode).await };
         let mut recorder = self.send(request.metadata_mut());
@@ -457,7 +470,7 @@ impl HandleCall<'_> {
         let Ok(Attempt::Message(fields, body)) = result else {
             return self.message_via(self.take_over(recorder, result), request, decode).await;
         };
-        let decoded = decode(body.slice(PREFIX..)).map_err(decode_error);
+        let decoded = decode(body.slice(PREFIX..));
         let code = decoded.as_ref().map_or_else(Status::code, |()| Code::Ok);
         self.slot.succeeded(&mut recorder, code, fast_path.idempotent);
         self.outcome(code);
@@ -507,11 +520,11 @@ impl HandleCall<'_> {
         &'c self,
         via: TransportKind,
         request: Request<Box<dyn AnyMessage>>,
-        decode: &'c mut Decode<'_>,
+        decode: &'c mut DecodeInto<'_>,
     ) -> BoxFuture<'c, Result<MetadataMap, Status>> {
         let response = self.over_wire(via, request, None, move |transport, request| async move {
             let (metadata, message, extensions) = transport.message(self.path, request).await?.into_parts();
-            decode(message).map_err(decode_error)?;
+            decode(message)?;
             Ok(Response::from_parts(metadata, (), extensions))
         });
         Box::pin(response.map_ok(|response| response.into_parts().0))
@@ -529,7 +542,7 @@ impl HandleCall<'_> {
     fn streaming<T>(&self, source: StreamSource<T>, ongoing: Option<CallGuard>) -> Streaming<T> {
         // The call counts as cancelled unless the stream is read to the end, which overwrites this outcome.
         self.outcome(Code::Cancelled);
-        Streaming::new(source, self.context.deadline, ongoing, self.observation.clone())
+        Streaming::of_call(source, self.context.deadline, ongoing, self.observation.clone())
     }
 
     fn via(&self) -> TransportKind {

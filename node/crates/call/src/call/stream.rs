@@ -11,6 +11,8 @@ use std::{
     task::{Context, Poll, ready},
 };
 
+use futures_util::TryStreamExt as _;
+use outpost_core::BoxError;
 use tokio::time::{Instant, Sleep};
 use tonic::{Code, Status, codegen::tokio_stream::Stream};
 
@@ -20,6 +22,7 @@ use crate::{
         CallContext,
         direct_response::{BoxStream, normalize_status},
         error::CallError,
+        refusal,
     },
     host::{gate::GateGuard, panics},
     observe::{observation::Observation, stats},
@@ -29,10 +32,12 @@ use resume::{Resume, ResumeFuture};
 
 /// A stream of response messages from a local or remote module.
 ///
+/// A method of a Rust service returns this type too, and creates it with [`Streaming::new`].
+///
 /// Dropping the stream cancels the call. Unlike with a regular tonic client, the call's deadline is also enforced while
 /// the stream is being read.
 ///
-/// If the method has the `(outpost.v1.resume)` option, the stream automatically resumes after the last received message
+/// If the method has the `resume` option, the stream automatically resumes after the last received message
 /// when the module moves or its node fails.
 ///
 /// # Examples
@@ -59,6 +64,8 @@ pub struct Streaming<T> {
 pub(crate) enum StreamSource<T> {
     Local(LocalStream<T>),
     Wire(Box<tonic::Streaming<T>>),
+    /// A method has created the stream, and has yet to return it.
+    Created(BoxStream<T>),
     /// The stream was interrupted and is being resumed.
     Resuming(ResumeFuture<T>),
     /// The stream has completed or failed, and the underlying stream has been dropped.
@@ -145,7 +152,29 @@ impl<T> Drop for LocalStream<T> {
 }
 
 impl<T> Streaming<T> {
-    pub(crate) fn new(
+    /// Wraps a stream so that a method of a Rust service can return it. The call ends with the first error.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use futures_util::stream;
+    /// use outpost::{BoxError, Streaming};
+    ///
+    /// struct Numbers;
+    ///
+    /// #[outpost::service]
+    /// impl Numbers {
+    ///     pub async fn count_to(&self, last: u32) -> Streaming<u32> {
+    ///         Streaming::new(stream::iter((1..=last).map(Ok::<_, BoxError>)))
+    ///     }
+    /// }
+    /// ```
+    pub fn new<E: Into<BoxError>>(items: impl Stream<Item = Result<T, E>> + Send + 'static) -> Self {
+        let items = items.map_err(|error| refusal::status_of(error.into()));
+        Self::of_call(StreamSource::Created(Box::pin(items)), None, None, None)
+    }
+
+    pub(crate) fn of_call(
         source: StreamSource<T>,
         deadline: Option<Instant>,
         ongoing: Option<CallGuard>,
@@ -197,6 +226,7 @@ impl<T> Stream for Streaming<T> {
                 _ if expired => break Poll::Ready(Some(Err(CallError::DeadlineExceeded.into()))),
                 StreamSource::Local(stream) => stream.poll_next(cx),
                 StreamSource::Wire(stream) => Pin::new(&mut **stream).poll_next(cx),
+                StreamSource::Created(stream) => stream.as_mut().poll_next(cx),
                 StreamSource::Resuming(reopen) => match reopen.as_mut().poll(cx) {
                     Poll::Pending => Poll::Pending,
                     Poll::Ready(Ok(rest)) => {
@@ -237,6 +267,7 @@ impl<T> fmt::Debug for Streaming<T> {
         let source = match self.source {
             StreamSource::Local(..) => "local",
             StreamSource::Wire(_) => "wire",
+            StreamSource::Created(_) => "created",
             StreamSource::Resuming(_) => "resuming",
             StreamSource::Ended => "ended",
         };

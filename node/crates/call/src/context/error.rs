@@ -287,7 +287,7 @@ impl CallError {
             Self::InvalidIdempotencyKey { .. } => (Code::InvalidArgument, NO, headers::INVALID_IDEMPOTENCY_KEY),
             Self::IdempotencyKeyReused => (Code::InvalidArgument, NO, headers::IDEMPOTENCY_KEY_REUSED),
             // The codes for the next three errors are prescribed by the gRPC status code documentation.
-            Self::RequestTooLarge { .. } => (Code::ResourceExhausted, NO, "request-too-large"),
+            Self::RequestTooLarge { .. } => (Code::ResourceExhausted, NO, headers::REQUEST_TOO_LARGE),
             Self::InvalidMessageCount(_) => (Code::Unimplemented, NO, "invalid-message-count"),
             Self::MissingEncoding => (Code::Internal, NO, "missing-encoding"),
             Self::ResponseTooLarge { .. } => (Code::ResourceExhausted, MAYBE, "response-too-large"),

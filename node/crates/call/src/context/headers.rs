@@ -7,6 +7,8 @@ use outpost_proto::{
 };
 use tonic::{Code, Status};
 
+use super::refusal;
+
 pub(super) const HOPS: HeaderName = HeaderName::from_static(keys::HOPS);
 pub(super) const EPOCH: HeaderName = HeaderName::from_static(keys::EPOCH);
 pub(super) const DEPTH: HeaderName = HeaderName::from_static(keys::DEPTH);
@@ -69,7 +71,14 @@ pub(crate) fn strip_status(headers: &mut HeaderMap, code: Code) {
 
 /// Returns `true` if the call was refused because of its contents, so that retrying it cannot help.
 pub fn is_refusal(status: &Status) -> bool {
-    is_refusal_code(status.code()) && !is_infrastructure_error(status.metadata().as_ref())
+    let is_final = is_refusal_code(status.code()) || refusal::of(status).is_some();
+    is_final && !is_infrastructure_error(status.metadata().as_ref())
+}
+
+/// Returns `true` if a status blames the request, so that its message can be shown to the client that sent it.
+pub fn is_rejection(status: &Status) -> bool {
+    let is_denial = matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated);
+    (is_denial || is_refusal_code(status.code())) && !is_infrastructure_error(status.metadata().as_ref())
 }
 
 fn is_refusal_code(code: Code) -> bool {
@@ -128,6 +137,11 @@ fn is_change_rejected(headers: &HeaderMap) -> bool {
     reason == UNIQUE_VIOLATION || reason == INVALID_INDEX_VALUE || reason == ENTITY_DELETED
 }
 
+/// Returns `true` if the framework rejected a call because its request exceeds the size limit.
+pub fn is_request_too_large(status: &Status) -> bool {
+    status.metadata().as_ref().get(REASON).is_some_and(|reason| reason == REQUEST_TOO_LARGE)
+}
+
 /// Returns `true` if the response indicates that the call was not executed.
 pub fn is_not_executed(headers: &HeaderMap) -> bool {
     headers.get(OUTCOME).is_some_and(|outcome| outcome == NOT_EXECUTED)
@@ -149,6 +163,7 @@ const UNAVAILABLE: &str = "14";
 pub(crate) const NOT_EXECUTED: &str = "not-executed";
 
 pub const UNKNOWN: &str = "unknown";
+pub(crate) const REQUEST_TOO_LARGE: &str = "request-too-large";
 
 /// Reason code used when an entity could not be loaded from the store.
 pub(crate) const LOAD_FAILED: &str = "load-failed";

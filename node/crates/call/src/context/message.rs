@@ -127,12 +127,6 @@ pub trait AnyMessage: Send + Sync {
 
     /// Appends the encoded message to `out`.
     fn write_to(&self, out: &mut Vec<u8>);
-
-    fn encoded(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(self.size());
-        self.write_to(&mut out);
-        out
-    }
 }
 
 impl<M: prost::Message> AnyMessage for M {
@@ -152,11 +146,6 @@ pub fn prefixed(message: &dyn AnyMessage) -> Bytes {
     put_prefix(length, &mut bytes);
     message.write_to(&mut bytes);
     bytes.into()
-}
-
-/// Returns the status with which tonic reports a message that cannot be decoded.
-pub(crate) fn decode_error(error: prost::DecodeError) -> Status {
-    Status::internal(error.to_string())
 }
 
 /// Returns the size of the first message in `bytes`, including its prefix, or `None` if the prefix is incomplete.

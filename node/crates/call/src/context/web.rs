@@ -102,7 +102,7 @@ pub fn service(module: &str) -> String {
     format!("{SERVICE}{module}")
 }
 
-pub(crate) fn is_service(name: &str) -> bool {
+pub fn is_service(name: &str) -> bool {
     name.starts_with(SERVICE)
 }
 

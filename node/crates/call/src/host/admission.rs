@@ -119,9 +119,9 @@ impl Local {
             let place = call.shard.place(call.locality);
             request.intercept(|headers, extensions| observation.serve(place, call.context, headers, extensions))?;
         }
-        let AdmissionRequest { shard, path, context, .. } = *call;
-        let is_delivery = call.claim.requester == Requester::DELIVERY;
-        Ok(Some(Execution { local: self, shard, path, context, pass, is_delivery }))
+        let AdmissionRequest { shard, path, mut context, .. } = *call;
+        context.is_delivery = call.claim.requester == Requester::DELIVERY;
+        Ok(Some(Execution { local: self, shard, path, context, pass }))
     }
 }
 

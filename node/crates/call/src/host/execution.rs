@@ -26,8 +26,6 @@ pub(crate) struct Execution<'a> {
     pub(super) context: CallContext,
     /// Guard that marks the call as in flight. The caller holds it until the response has been sent.
     pub(crate) pass: GateGuard,
-    /// Whether the caller is the delivery engine, which is the only caller that receives panic messages.
-    pub(super) is_delivery: bool,
 }
 
 /// A pending invocation of module code, together with its request.
@@ -66,7 +64,7 @@ impl Execution<'_> {
     /// Dropping the future cancels the call.
     #[inline]
     pub(crate) fn run<'r, W: Invocation<'r>>(&'r mut self, work: W) -> ModuleCall<'r, W::Outcome> {
-        let Self { local, shard, path, context, is_delivery, .. } = *self;
+        let Self { local, shard, path, context, .. } = *self;
         let pass = &mut self.pass;
         let executor = local.bulkhead.as_ref().and_then(|bulkhead| bulkhead.executor.as_ref());
         let code = panics::catch(shard, path, || match executor {
@@ -75,7 +73,7 @@ impl Execution<'_> {
                 ModuleFuture::HandedOff(work.hand_off(ThreadHandoff::new(executor, shard, path, context, pass)))
             }
         });
-        ModuleCall { code: code.ok(), shard, path, context, pass, is_delivery }
+        ModuleCall { code: code.ok(), shard, path, context, pass }
     }
 }
 
@@ -89,7 +87,6 @@ pub(crate) struct ModuleCall<'a, T> {
     path: &'a str,
     context: CallContext,
     pass: &'a mut GateGuard,
-    is_delivery: bool,
 }
 
 enum ModuleFuture<'a, T> {
@@ -130,7 +127,7 @@ impl<T> Future for ModuleCall<'_, T> {
             return Poll::Ready(Err(this.error(DiscardReason::Cancel)));
         }
         let polled = panics::poll(this.shard, this.path, this.context, &mut this.code, cx);
-        match polled.map_err(|panic| panic.into_error(this.is_delivery))? {
+        match polled.map_err(|panic| panic.into_error(this.context.is_delivery))? {
             Poll::Pending => {
                 // Register with the gate so that we are woken if the call is cancelled.
                 ready!(this.pass.poll_cancelled(cx));

@@ -16,18 +16,19 @@ use outpost_call::{
         headers::{self, CALL_ID, COMMITTED},
         message::{self, Reply},
         trace::{TRACEPARENT, TRACESTATE, Trace},
+        wire::{Decode, Encode},
     },
 };
 use outpost_module::{
     Context,
     delivery::attempt::{DeliveryError, describe, failure},
+    service::envelope::{JsonRequest, MethodArgs},
 };
 use outpost_proto::{
     id::Timestamp,
     keys::metadata::{LOST_HOST, REASON},
     shard::{AsKey, Key},
 };
-use prost::Message;
 use tokio::time::Instant;
 use tonic::{Code, Status, body::Body, metadata::MetadataMap};
 
@@ -39,8 +40,8 @@ const MAX_TRACE_HEADER_LEN: usize = 512;
 
 /// A deferred method call that can be stored and delivered later.
 ///
-/// `outpost-build` generates a constructor for every unary method. For example, a `Wallet` service gets
-/// `WalletCall::deposit(&request)`. `Req` and `Res` are the method's request and response types, and `METHOD` is a
+/// A constructor is generated for every unary method. For example, a `Wallet` service gets `WalletCall::deposit`, which
+/// takes the same arguments as the handle's method. `Req` and `Res` are the method's request and response types, and `METHOD` is a
 /// generated number that identifies the method. Use [`untyped`](Call::untyped) to mix calls to different methods, or to
 /// name the type of a call.
 ///
@@ -66,6 +67,8 @@ pub struct Call<Req = (), Res = (), const METHOD: u32 = 0> {
     /// Key extracted from the request, if the method is keyed.
     pub(crate) key: Option<Key>,
     pub(crate) request: Bytes,
+    /// The reason why the request could not be encoded, which is reported when the call is sent.
+    error: Option<Box<str>>,
     /// The `traceparent` and optional `tracestate` header values, separated by a space. Empty if the call is not
     /// traced.
     pub(crate) trace: String,
@@ -119,12 +122,23 @@ impl CallOptions {
 
 impl Call {
     #[doc(hidden)]
-    pub fn new(method: &str, key: Option<&(impl AsKey + ?Sized)>, request: &impl Message) -> Self {
-        Self::from_parts(method.to_owned(), key.map(Key::new), request.encode_to_vec().into(), current_trace())
+    pub fn new(method: &str, key: Option<&(impl AsKey + ?Sized)>, request: &impl Encode) -> Self {
+        Self::encoded(method, key.map(Key::new), request.to_wire())
+    }
+
+    #[doc(hidden)]
+    pub fn of_rust_method<A: MethodArgs>(request: JsonRequest<A>) -> Self {
+        let encoded = request.check().and_then(|()| request.to_wire());
+        Self::encoded(A::PATH, request.key, encoded)
+    }
+
+    fn encoded(method: &str, key: Option<Key>, request: Result<Vec<u8>, Status>) -> Self {
+        let error = request.as_ref().err().map(|status| status.message().into());
+        Self { error, ..Self::from_parts(method.to_owned(), key, request.unwrap_or_default().into(), current_trace()) }
     }
 
     pub(crate) fn from_parts(method: String, key: Option<Key>, request: Bytes, trace: String) -> Self {
-        Self { method, key, request, trace, options: CallOptions::default(), _types: PhantomData }
+        Self { method, key, request, error: None, trace, options: CallOptions::default(), _types: PhantomData }
     }
 
     /// Returns a copy of an event that is addressed to one of its subscribers.
@@ -136,12 +150,12 @@ impl Call {
 impl<Req, Res, const METHOD: u32> Call<Req, Res, METHOD> {
     /// Delivers the outcome of the call to a method of the entity that sends it.
     ///
-    /// `method` is generated for an entity method with the `reply_to` option, which must name the method that is
+    /// `method` is generated for an entity method that takes a [`Reply`](super::reply::Reply), which must be for the method that is
     /// called. Otherwise, the code doesn't compile.
     ///
     /// The call ends when the method succeeds, when it refuses the call, or when the call runs out of attempts or
     /// reaches its [deadline](Call::within). It never becomes a dead letter. A method refuses a call by returning
-    /// `INVALID_ARGUMENT`, `NOT_FOUND`, `ALREADY_EXISTS`, `FAILED_PRECONDITION` or `OUT_OF_RANGE`. Other codes are
+    /// a `Refusal`, `INVALID_ARGUMENT`, `NOT_FOUND`, `ALREADY_EXISTS`, `FAILED_PRECONDITION` or `OUT_OF_RANGE`. Other codes are
     /// retried, and so are Outpost's own errors, even if the method passes them on with `?`.
     ///
     /// ```ignore
@@ -199,8 +213,13 @@ impl<Req, Res, const METHOD: u32> Call<Req, Res, METHOD> {
 
     #[doc(hidden)]
     pub fn typed<NewReq, NewRes, const NEW_METHOD: u32>(self) -> Call<NewReq, NewRes, NEW_METHOD> {
-        let Self { method, key, request, trace, options, .. } = self;
-        Call { method, key, request, trace, options, _types: PhantomData }
+        let Self { method, key, request, error, trace, options, .. } = self;
+        Call { method, key, request, error, trace, options, _types: PhantomData }
+    }
+
+    /// Returns an error if the request could not be encoded.
+    pub(crate) fn check_encoded(&self) -> Result<(), Status> {
+        self.error.as_deref().map_or(Ok(()), |error| Err(Status::internal(error)))
     }
 
     /// Returns the gRPC path of the [reply method](Call::reply_to), if the call has one.
@@ -215,13 +234,14 @@ impl<Req, Res, const METHOD: u32> Call<Req, Res, METHOD> {
         &self.method
     }
 
-    /// Decodes the request message. This is mainly useful in unit tests.
+    /// Decodes the request, which is a protobuf message, an event or a struct such as `MailSendArgs`. This is mainly
+    /// useful in unit tests.
     ///
     /// # Errors
     ///
-    /// Returns `INTERNAL` if the request cannot be decoded as `M`.
-    pub fn request<M: Message + Default>(&self) -> Result<M, Status> {
-        M::decode(self.request.clone()).map_err(|error| Status::internal(error.to_string()))
+    /// Returns an error if the request cannot be decoded as `M`.
+    pub fn request<M: Decode>(&self) -> Result<M, Status> {
+        M::from_wire(self.request.clone())
     }
 }
 

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::outbox::{check_key, check_size};
+use super::outbox::{check_key, check_request};
 use crate::delivery::call::Call;
 
 /// Maximum time to wait for a call to be stored. This is long enough to outlast a failover.
@@ -125,7 +125,7 @@ impl<R: Receivers> JobQueue<R> {
 
     async fn store(&self, id: Bytes, call: Call) -> Result<bool, Status> {
         check_key(&call)?;
-        check_size(&call)?;
+        check_request(&call)?;
         if call.options.reply_to.is_some() {
             return Err(Status::failed_precondition(format!(
                 "cannot enqueue a call to `{}` that has a reply method; send it from an entity with `Outbox::send`",

@@ -4,12 +4,11 @@ use std::{fmt::Write as _, marker::PhantomData, sync::Arc};
 
 use data_encoding::HEXLOWER;
 use outpost_call::call::receivers::{Receivers, Receives};
-use outpost_call::call::shard::key_field;
+use outpost_call::{call::shard::key_field, context::wire::Event};
 use outpost_core::util::Opaque;
-use outpost_module::{Broadcast, Context, FactoryInputs, Parameter, Requirements};
+use outpost_module::{Broadcast, Context, FactoryInputs, Parameter, Requirements, factory::EventType};
 use outpost_proto::shard::{AsKey, Key};
 use outpost_store::schema::qualify;
-use prost::Name;
 use tonic::Status;
 use twox_hash::XxHash3_64;
 
@@ -136,7 +135,7 @@ impl<R> Outbox<R> {
 
     fn send_all<T>(&self, entity: &mut Entity<T>, calls: Vec<Call>) -> Result<(), Status> {
         for call in &calls {
-            check_size(call)?;
+            check_request(call)?;
             let Some(inner) = &self.0 else { continue };
             let dispatcher = inner.dispatcher.as_ref().ok_or_else(|| Status::internal(NOT_DURABLE))?;
             dispatcher.check_backlog(&call.method)?;
@@ -164,7 +163,10 @@ pub(super) fn check_key(call: &Call) -> Result<(), Status> {
     })
 }
 
-pub(super) fn check_size(Call { method, request, .. }: &Call) -> Result<(), Status> {
+/// Checks that a call's request could be encoded, and is small enough to be stored.
+pub(super) fn check_request(call: &Call) -> Result<(), Status> {
+    call.check_encoded()?;
+    let Call { method, request, .. } = call;
     match request.len() {
         0..=MAX_REQUEST_BYTES => Ok(()),
         size => Err(Status::resource_exhausted(format!(
@@ -196,8 +198,8 @@ impl<R: Receivers> Parameter for Outbox<R> {
 /// Events are committed atomically with the publisher's changes. Use [`publish`](Topic::publish) from a durable entity,
 /// or [`statement`](Topic::statement) if the module manages its own database tables.
 ///
-/// To subscribe, add `option (outpost.v1.subscribe) = true;` to any method in the application whose request type is
-/// `M`. Every subscriber receives each event as a [one-way call](Outbox), with the same delivery guarantees.
+/// `M` is a serde type that derives `Event`, or a protobuf message. To subscribe, add `#[subscribe]` to a Rust method that
+/// takes an `M`, or `option (outpost.v1.subscribe) = true;` to a protobuf method. Every subscriber receives each event as a [one-way call](Outbox), with the same delivery guarantees.
 /// Subscribers are independent, so a slow subscriber does not delay the others.
 ///
 /// To obtain a topic, add a `Topic<M>` parameter to a module's factory. This type is cheap to clone.
@@ -227,14 +229,13 @@ pub struct Topic<M> {
     _events: PhantomData<fn(M)>,
 }
 
-impl<M: Name> Topic<M> {
+impl<M: Event> Topic<M> {
     /// Creates a topic that is not connected to a node, for use in unit tests.
     ///
-    /// Each published event appears in [`Entity::sent`] as a call whose method is the event's fully qualified message
-    /// name.
+    /// Each published event appears in [`Entity::sent`] as a call whose method is the event's name.
     #[must_use]
     pub fn detached() -> Self {
-        Self { outbox: Outbox::detached(), subscribers: [M::full_name()].into(), _events: PhantomData }
+        Self { outbox: Outbox::detached(), subscribers: [M::event_name()].into(), _events: PhantomData }
     }
 
     /// Publishes an event as part of a durable entity's current transaction.
@@ -246,9 +247,22 @@ impl<M: Name> Topic<M> {
     ///
     /// Returns `RESOURCE_EXHAUSTED` if one of the size or backlog limits described in [`Outbox::send`] is exceeded.
     pub fn publish<T>(&self, entity: &mut Entity<T>, event: &M) -> Result<(), Status> {
-        let call = Call::new("", None::<&str>, event);
-        let calls = self.subscribers.iter().map(|method| call.to_subscriber(method));
-        self.outbox.send_all(entity, calls.collect())
+        self.outbox.send_all(entity, self.calls(event)?)
+    }
+
+    /// Returns the call that delivers `event` to each subscriber.
+    fn calls(&self, event: &M) -> Result<Vec<Call>, Status> {
+        let event = Call::new(&M::event_name(), None::<&str>, event);
+        event.check_encoded()?;
+        let mut calls = Vec::new();
+        for method in self.subscribers.iter() {
+            let mut call = event.to_subscriber(method);
+            if let Some(to_request) = self.outbox.0.as_ref().and_then(|inner| inner.routes.event_adapters.get(method)) {
+                call.request = to_request(call.request)?.into();
+            }
+            calls.push(call);
+        }
+        Ok(calls)
     }
 
     /// Builds a SQL statement that publishes an event as part of the module's own database transaction.
@@ -286,8 +300,10 @@ impl<M: Name> Topic<M> {
     pub fn statement(&self, key: &(impl AsKey + ?Sized), event: &M) -> Result<Publication, Status> {
         let key = Key::new(key);
         key_field::check("key", key.as_bytes())?;
-        let call = Call::new(&M::full_name(), None::<&str>, event);
-        check_size(&call)?;
+        let calls = self.calls(event)?;
+        for call in &calls {
+            check_request(call)?;
+        }
         let Some(inner) = &self.outbox.0 else {
             return Ok(Publication { sql: NOOP_SQL.to_owned(), notification: None });
         };
@@ -303,9 +319,9 @@ impl<M: Name> Topic<M> {
             ));
         };
         let store = inner.context.recorded_store();
-        let lanes = self.subscribers.iter().map(|method| inner.routes.lane(&call.to_subscriber(method))).collect();
+        let lanes = calls.iter().map(|call| inner.routes.lane(call)).collect();
         let written = CommitNotification { hash: key.key_hash().into(), lanes, methods: self.subscribers.to_vec() };
-        let sql = qualify(&insert(inner, &store, &key, &call, &self.subscribers), schema);
+        let sql = qualify(&insert(inner, &store, &key, &calls), schema);
         Ok(Publication { sql, notification: Some((inner.clone(), written)) })
     }
 }
@@ -316,25 +332,23 @@ const NOOP_SQL: &str = "SELECT 1";
 /// Builds the `INSERT` statement for an event, with one row per subscriber.
 ///
 /// Interpolating the values is safe because each is a number, a hex string or a name that requires no escaping.
-fn insert(inner: &OutboxInner, store: &str, key: &Key, call: &Call, methods: &[String]) -> String {
+fn insert(inner: &OutboxInner, store: &str, key: &Key, calls: &[Call]) -> String {
+    let Some(first) = calls.first() else { return NOOP_SQL.to_owned() };
     let mut rows = String::new();
-    for method in methods {
+    for call in calls {
         let comma = if rows.is_empty() { "" } else { ", " };
-        let call = call.to_subscriber(method);
-        let receiver = inner.routes.lane(&call);
-        let stream = HEXLOWER.encode(&inner.routes.stream(key, &call, None));
-        let _ = write!(rows, "{comma}('{receiver}', '{stream}', '{method}', {})", rand::random::<i64>());
-    }
-    if rows.is_empty() {
-        return NOOP_SQL.to_owned();
+        let method = &call.method;
+        let receiver = inner.routes.lane(call);
+        let stream = HEXLOWER.encode(&inner.routes.stream(key, call, None));
+        let request = HEXLOWER.encode(&call.request);
+        let _ = write!(rows, "{comma}('{receiver}', '{stream}', '{method}', {}, '{request}')", rand::random::<i64>());
     }
     let dispatcher = &inner.routes.dispatcher;
     let lock = XxHash3_64::oneshot(&[dispatcher.as_str().as_bytes(), b" ", key.as_bytes()].concat()).cast_signed();
     let hash = key.key_hash();
     let key = HEXLOWER.encode(key.as_bytes());
     let store = HEXLOWER.encode(store.as_bytes());
-    let request = HEXLOWER.encode(&call.request);
-    let trace = HEXLOWER.encode(call.trace.as_bytes());
+    let trace = HEXLOWER.encode(first.trace.as_bytes());
     let at_ms = inner.context.clock.now().0;
     // The advisory lock is held until commit, so the sequence numbers for a key are assigned in commit order. If this
     // runs against a database other than the cluster's store, the module subquery yields NULL and the insert fails.
@@ -342,8 +356,8 @@ fn insert(inner: &OutboxInner, store: &str, key: &Key, call: &Call, methods: &[S
         "WITH turn AS MATERIALIZED (SELECT pg_advisory_xact_lock({lock})) INSERT INTO outpost_outbox SELECT (SELECT \
          '{dispatcher}' FROM outpost_store WHERE id = encode(decode('{store}', 'hex'), 'escape')), {hash}, receiver, \
          decode(stream, 'hex'), nextval('outpost_outbox_numbers'::regclass), nonce, {at_ms}, \
-         decode('{request}', 'hex'), convert_from(decode('{trace}', 'hex'), 'UTF8'), '', 0, method, \
-         decode('{key}', 'hex') FROM turn, (VALUES {rows}) AS subscriber(receiver, stream, method, nonce)"
+         decode(request, 'hex'), convert_from(decode('{trace}', 'hex'), 'UTF8'), '', 0, method, \
+         decode('{key}', 'hex') FROM turn, (VALUES {rows}) AS subscriber(receiver, stream, method, nonce, request)"
     )
 }
 
@@ -390,14 +404,15 @@ impl Drop for Publication {
     }
 }
 
-impl<M: Name> Parameter for Topic<M> {
+impl<M: Event> Parameter for Topic<M> {
     fn declare(requirements: &mut Requirements) {
-        requirements.events.push(M::full_name());
+        requirements.events.push(M::event_name());
+        requirements.event_types.push(EventType::of::<M>());
     }
 
     fn take(inputs: &mut FactoryInputs) -> Self {
         let outbox = Outbox::take(inputs);
-        let subscribers = outbox.0.iter().filter_map(|inner| inner.routes.subscribers.get(&M::full_name()));
+        let subscribers = outbox.0.iter().filter_map(|inner| inner.routes.subscribers.get(&M::event_name()));
         let subscribers = subscribers.flatten().cloned().collect();
         Self { outbox, subscribers, _events: PhantomData }
     }

@@ -2,7 +2,9 @@
 
 use std::{fmt, marker::PhantomData, panic::catch_unwind, sync::Arc, time::Duration};
 
-use outpost_module::{Rate, queue_options::QueueOptions};
+use bytes::Bytes;
+use outpost_call::context::wire::Decode;
+use outpost_module::{Rate, queue_options::QueueOptions, service::envelope::MethodArgs};
 use outpost_proto::shard::{AsKey, Key};
 use prost::Message;
 
@@ -47,11 +49,32 @@ pub struct Queue<R> {
     _request: PhantomData<fn(R)>,
 }
 
-impl<R: Message + Default + 'static> Queue<R> {
-    /// Creates a queue with the default settings. `method` is a generated constructor, such as `MailCall::send`.
+impl Queue<()> {
+    /// Creates a queue with the default settings for a Rust method. `A` is the struct that is generated for its arguments.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use outpost::Queue;
+    /// # use outpost_docs::tickets::MailSendArgs;
+    /// let queue = Queue::of::<MailSendArgs>().key(|send| send.to.clone()).concurrency_per_key(1);
+    /// ```
+    pub fn of<A: MethodArgs>() -> Queue<A> {
+        Queue::at(A::PATH.to_owned())
+    }
+}
+
+impl<R: Message + Default> Queue<R> {
+    /// Creates a queue with the default settings for a protobuf method. `method` is a generated constructor, such as
+    /// `MailCall::send`.
     pub fn new<Res, const METHOD: u32>(method: fn(&R) -> Call<R, Res, METHOD>) -> Self {
-        let options = QueueOptions { method: method(&R::default()).method, ..QueueOptions::default() };
-        Self { options, _request: PhantomData }
+        Self::at(method(&R::default()).method)
+    }
+}
+
+impl<R> Queue<R> {
+    fn at(method: String) -> Self {
+        Self { options: QueueOptions { method, ..QueueOptions::default() }, _request: PhantomData }
     }
 
     /// Sets how long an attempt can run before it is cancelled and counts as failed.
@@ -95,9 +118,12 @@ impl<R: Message + Default + 'static> Queue<R> {
     ///
     /// Keys take turns, so a key that is slow, throttled or has a large backlog doesn't hold up the others. Calls with
     /// different keys are not ordered. The function must be pure. Requests for which it panics share one key.
-    pub fn key<K: AsKey + 'static>(mut self, key: fn(&R) -> K) -> Self {
+    pub fn key<K: AsKey + 'static>(mut self, key: fn(&R) -> K) -> Self
+    where
+        R: Decode + 'static,
+    {
         self.options.key = Some(Arc::new(move |request: &[u8]| {
-            catch_unwind(|| Some(Key::new(&key(&R::decode(request).ok()?)))).ok().flatten()
+            catch_unwind(|| Some(Key::new(&key(&R::from_wire(Bytes::copy_from_slice(request)).ok()?)))).ok().flatten()
         }));
         self
     }
@@ -135,6 +161,12 @@ impl<R: Message + Default + 'static> Queue<R> {
         Req: Message + Default + 'static,
     {
         self.options.shared_with = Some(Queue::new(method).options.method);
+        self
+    }
+
+    /// Like [`Queue::share_limits_with`], but for the Rust method that takes the arguments `A`.
+    pub fn share_limits_of<A: MethodArgs>(mut self) -> Self {
+        self.options.shared_with = Some(A::PATH.to_owned());
         self
     }
 

@@ -3,6 +3,11 @@
 use std::{fmt, marker::PhantomData};
 
 use bytes::Bytes;
+use outpost_call::context::wire::Decode as _;
+use outpost_module::service::{
+    definition::RequestDefinition,
+    envelope::{JsonRequest, JsonResponse, Returns},
+};
 use outpost_proto::v1::{self as wire, reply};
 use prost::Message;
 use tonic::{Code, Status};
@@ -14,7 +19,7 @@ const MAX_ERROR_BYTES: usize = 16 << 10;
 
 /// The result of a call that was sent with [`Call::reply_to`](crate::delivery::call::Call::reply_to).
 ///
-/// A reply is passed to an entity method that has the `reply_to` option. Each call gets exactly one reply, which changes
+/// A reply is passed to a Rust entity method that takes this type, or to a protobuf one with the `reply_to` option. Each call gets exactly one reply, which changes
 /// the entity exactly once (INV-25). If the reply method returns an error, it is rolled back and retried like any other
 /// one-way call.
 ///
@@ -60,6 +65,8 @@ pub enum Outcome<Res> {
     Done(Res),
     /// The method refused the call, or the call ran out of time or attempts without taking effect.
     ///
+    /// To get the error of a Rust method, use `Refusal::from_status`.
+    ///
     /// If the receiver is a durable entity, its change has not been committed and never will be, even if an attempt is
     /// still running (INV-26). The only exception is an error wrapped in [`commit_anyway`](outpost_call::context::error_marks::commit_anyway).
     Failed(Status),
@@ -80,19 +87,66 @@ impl<Req, Res> Reply<Req, Res> {
 impl<Req: Message + Default, Res: Message + Default> Reply<Req, Res> {
     /// Decodes the request of a reply method. This is called by generated code.
     #[doc(hidden)]
-    pub fn decode(wire::Reply { method, request, outcome, .. }: wire::Reply) -> Result<Self, Status> {
-        let outcome = match outcome {
-            Some(reply::Outcome::Done(response)) => Outcome::Done(decode(&method, response)?),
-            Some(reply::Outcome::Failed(error)) => Outcome::Failed(to_status(error)),
-            Some(reply::Outcome::Unknown(error)) => Outcome::Unknown(to_status(error)),
-            None => return Err(Status::internal(format!("reply from `{method}` has no outcome"))),
-        };
-        Ok(Self { request: decode(&method, request)?, method, outcome })
+    pub fn decode(reply: wire::Reply) -> Result<Self, Status> {
+        decode(reply, Req::from_wire, Res::from_wire)
     }
 }
 
-fn decode<M: Message + Default>(method: &str, bytes: Bytes) -> Result<M, Status> {
-    M::decode(bytes).map_err(|error| Status::internal(format!("failed to decode reply from `{method}`: {error}")))
+fn decode<Req, Res>(
+    wire::Reply { method, request, outcome, .. }: wire::Reply,
+    decode_request: fn(Bytes) -> Result<Req, Status>,
+    decode_response: fn(Bytes) -> Result<Res, Status>,
+) -> Result<Reply<Req, Res>, Status> {
+    let undecodable =
+        |status: Status| Status::internal(format!("failed to decode reply from `{method}`: {}", status.message()));
+    let outcome = match outcome {
+        Some(reply::Outcome::Done(response)) => Outcome::Done(decode_response(response).map_err(undecodable)?),
+        Some(reply::Outcome::Failed(error)) => Outcome::Failed(to_status(error)),
+        Some(reply::Outcome::Unknown(error)) => Outcome::Unknown(to_status(error)),
+        None => return Err(Status::internal(format!("reply from `{method}` has no outcome"))),
+    };
+    Ok(Reply { request: decode_request(request).map_err(undecodable)?, method, outcome })
+}
+
+/// Decodes the replies for a method of a Rust service.
+pub struct ReplyCodec<Req, Res> {
+    pub decode: fn(wire::Reply) -> Result<Reply<Req, Res>, Status>,
+    pub request: RequestDefinition,
+}
+
+/// Creates the codec for replies from the Rust method that takes the arguments `A`.
+pub const fn rust_replies<A: Returns<T>, T: Send + Sync>() -> ReplyCodec<A, T> {
+    let request = RequestDefinition {
+        check_stored: |stored| check_stored(stored, decode_rust::<A, T>),
+        reply_to: Some(A::PATH),
+        ..RequestDefinition::of::<A, T>()
+    };
+    ReplyCodec { decode: decode_rust, request }
+}
+
+fn decode_rust<A: Returns<T>, T: Send + Sync>(reply: wire::Reply) -> Result<Reply<A, T>, Status> {
+    decode(
+        reply,
+        |bytes| Ok(JsonRequest::from_wire(bytes)?.args),
+        |bytes| Ok(JsonResponse::<A, T>::from_wire(bytes)?.0),
+    )
+}
+
+/// Creates the codec for replies from the protobuf method at `path`.
+pub const fn protobuf_replies<Req, Res>(path: &'static str) -> ReplyCodec<Req, Res>
+where
+    Req: Message + Default,
+    Res: Message + Default,
+{
+    let check_stored = |stored| check_stored(stored, Reply::<Req, Res>::decode);
+    ReplyCodec {
+        decode: Reply::decode,
+        request: RequestDefinition { schemas: None, check_stored, reply_to: Some(path) },
+    }
+}
+
+fn check_stored<R>(stored: Bytes, decode: fn(wire::Reply) -> Result<R, Status>) -> Result<(), String> {
+    wire::Reply::from_wire(stored).and_then(decode).map(drop).map_err(|status| status.message().to_owned())
 }
 
 fn to_status(error: reply::Error) -> Status {
@@ -133,7 +187,7 @@ pub(crate) fn check_response_size(size: usize) -> Result<(), Status> {
 
 /// An entity method that receives the [`Reply`] to a [`Call`](crate::delivery::call::Call) with the same type parameters.
 ///
-/// `outpost-build` generates a function that returns this type for every method with the `reply_to` option. Pass that
+/// A function that returns this type is generated for every reply method. Pass that
 /// function to [`Call::reply_to`](crate::delivery::call::Call::reply_to).
 pub struct ReplyMethod<Req, Res, const METHOD: u32> {
     pub(super) path: &'static str,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use indexmap::{IndexMap, IndexSet};
 use outpost_call::call::{channel::DeclaredCalls, shard::key_field::KeyReader};
 use outpost_core::config::SchemaName;
-use outpost_module::queue_options::QueueOptions;
+use outpost_module::{queue_options::QueueOptions, service::definition::EventAdapter};
 use outpost_proto::{
     id::{ModuleName, Timestamp},
     shard::Key,
@@ -25,6 +25,8 @@ pub struct OutboxRoutes {
     pub dispatcher: ModuleName,
     /// Method paths of the subscribers, indexed by event type.
     pub subscribers: IndexMap<String, Vec<String>>,
+    /// The conversion of an event for each subscriber that is defined in Rust, indexed by method path.
+    pub event_adapters: IndexMap<String, EventAdapter>,
     /// Names of the receiving modules, indexed by service name.
     pub receivers: IndexMap<String, String>,
     /// Key extractors, indexed by method path.

@@ -1,13 +1,12 @@
-//! Connects the methods of a generated `KeyedFoo` trait to their entities.
+//! Connects the methods of an entity service to their entities.
 //!
 //! These functions are instantiated for every method of the application, so they leave as much as possible to the
 //! non-generic steps in [`turn`](crate::transaction::turn).
 
 use std::pin::pin;
 
-use outpost_call::context::message::AnyMessage;
+use outpost_call::context::wire::{Decode, Encode};
 use outpost_proto::shard::AsKey;
-use prost::Message;
 use tonic::{Extensions, Request, Response, Status};
 
 use super::run_to_end::RunToEnd;
@@ -22,6 +21,8 @@ use crate::{
 pub struct EntityService {
     /// The fully qualified service name.
     pub name: &'static str,
+    /// Returns the service's encoded descriptors.
+    pub descriptors: fn() -> Option<&'static [u8]>,
     /// The name and key field path of each method.
     pub methods: &'static [(&'static str, &'static str)],
 }
@@ -74,9 +75,9 @@ where
     S: Send + Sync + 'static,
     T: EntityState,
     K: AsKey + Sync,
-    Req: Message,
+    Req: Send + Sync,
     Arg: Send,
-    Res: Message,
+    Res: Send,
 {
     async move {
         let visit = keyed.0.entities.visit(service, index, key(request.get_ref())).await?;
@@ -109,9 +110,9 @@ where
     S: Send + Sync + 'static,
     T: EntityState,
     K: AsKey + Sync + 'static,
-    Req: Message + 'static,
+    Req: Encode + 'static,
     Arg: Send + 'static,
-    Res: Message + Default + 'static,
+    Res: Encode + Decode + 'static,
 {
     let owned = keyed.clone();
     let call = async move {
@@ -120,7 +121,7 @@ where
         if turn.needs_recall(request.metadata())
             && let Some(cached) = turn.recall(request.metadata(), request.get_ref()).await?
         {
-            let Ok(response) = Res::decode(cached) else {
+            let Ok(response) = Res::from_wire(cached) else {
                 return Err(turn.response_not_cached().into_sourced_status());
             };
             return Ok(Response::new(response));
@@ -130,7 +131,7 @@ where
             Err(status) => Err(status),
         };
         let mut response = None;
-        let metadata = turn.end(result.map(|message| &*response.insert(message) as &dyn AnyMessage)).await?;
+        let metadata = turn.end(result.map(|message| &*response.insert(message) as &dyn Encode)).await?;
         let response = response.expect("a call only succeeds if its method did");
         Ok(Response::from_parts(metadata, response, Extensions::default()))
     };

@@ -1,12 +1,12 @@
 //! Identifies a call to a durable entity, and encodes the response that is stored for its retries.
 
-use outpost_call::context::{
-    caller::BaggageId, delivery, descriptors, error::CallError, idempotency, message::AnyMessage,
-};
+use outpost_call::context::{caller::BaggageId, delivery, error::CallError, idempotency, wire::Encode};
 use outpost_store::batch::{CallDigest, StoredResponse};
 use prost::Message;
 use tonic::metadata::MetadataMap;
 use twox_hash::XxHash3_64;
+
+use super::method::EntityService;
 
 /// Maximum size of a response cached in the store, in bytes. For larger responses, only the call ID is recorded.
 const MAX_RESPONSE: usize = 256 << 10;
@@ -31,25 +31,23 @@ pub(super) struct IdentifiedCall {
 }
 
 impl IdentifiedCall {
-    /// Identifies a call by its idempotency key or, if it has none, by its call ID.
+    /// Identifies a call by its idempotency key or, if it has none, by its call ID. `request` is the request's fingerprint.
     ///
     /// # Errors
     ///
     /// Returns an error if the idempotency key is invalid.
     pub(crate) fn new(
-        service: &str,
+        service: &EntityService,
         method: &str,
         baggage: Option<BaggageId>,
         metadata: &MetadataMap,
-        request: &[u8],
+        request: u64,
     ) -> Result<Option<Self>, CallError> {
         let key = idempotency::key(metadata.as_ref())?;
         let Some(id) = key.as_deref().or_else(|| delivery::call_id(metadata.as_ref())) else { return Ok(None) };
         let client = baggage.and_then(BaggageId::client).map(|client| client.key()).unwrap_or_default();
-        let fingerprint = Fingerprint {
-            schema: XxHash3_64::oneshot(descriptors::of(service).unwrap_or_default()),
-            request: idempotency::fingerprint(request),
-        };
+        let fingerprint =
+            Fingerprint { schema: XxHash3_64::oneshot((service.descriptors)().unwrap_or_default()), request };
         Ok(Some(Self { digest: digest(method, id, &client), fingerprint }))
     }
 
@@ -61,9 +59,10 @@ impl IdentifiedCall {
     }
 
     /// Returns the record to commit along with the call's changes. `response` is `None` if the method failed.
-    pub(crate) fn record(&self, response: Option<&dyn AnyMessage>) -> StoredResponse {
-        let response = response.filter(|response| response.size() <= MAX_RESPONSE);
-        let response = response.map(|response| [self.fingerprint.encode_to_vec(), response.encoded()].concat());
+    pub(crate) fn record(&self, response: Option<&dyn Encode>) -> StoredResponse {
+        let response =
+            response.and_then(|response| response.to_wire().ok()).filter(|encoded| encoded.len() <= MAX_RESPONSE);
+        let response = response.map(|encoded| [self.fingerprint.encode_to_vec(), encoded].concat());
         StoredResponse { call: self.digest, response }
     }
 }

@@ -33,7 +33,7 @@ use outpost_call::{
         error::CallError,
         headers::{CALL_ID, OUTBOX_ENTRY, OUTBOX_REPLIED, OUTBOX_TAKEN},
         idempotency::IDEMPOTENCY_KEY,
-        message::AnyMessage,
+        wire::Encode,
     },
     supervision::Incident,
 };
@@ -300,7 +300,7 @@ impl EntityCall<'_> {
     }
 
     fn busy_message(&self, reason: &str) -> String {
-        let EntityService { name, methods } = self.service;
+        let EntityService { name, methods, .. } = self.service;
         let EntityCell { key, method, baggage, .. } = &*self.cell;
         let holder = methods.get(usize::from(method.load(Relaxed))).map_or("a method", |(name, _)| name);
         let origin = describe_origin(" from", NonZeroU64::new(baggage.load(Relaxed)).map(BaggageId));
@@ -380,13 +380,14 @@ impl EntityTurn<'_> {
     pub(crate) fn recall(
         &mut self,
         metadata: &MetadataMap,
-        request: &dyn AnyMessage,
+        request: &dyn Encode,
     ) -> BoxFuture<'_, Result<Option<Bytes>, Status>> {
         let visit = self.visit;
+        let fingerprint = request.fingerprint();
         let call =
-            IdentifiedCall::new(visit.service.name, visit.method_name(), visit.baggage, metadata, &request.encoded());
+            fingerprint.map(|it| IdentifiedCall::new(visit.service, visit.method_name(), visit.baggage, metadata, it));
         Box::pin(async move {
-            let Some(call) = call.map_err(CallError::into_sourced_status)? else { return Ok(None) };
+            let Some(call) = call?.map_err(CallError::into_sourced_status)? else { return Ok(None) };
             self.look_up(call).await.map_err(CallError::into_sourced_status)
         })
     }
@@ -413,7 +414,7 @@ impl EntityTurn<'_> {
     /// Commits or rolls back the transaction depending on the method's result. Returns the metadata for the response, or
     /// the error to respond with.
     #[inline]
-    pub(crate) async fn end(self, result: Result<&dyn AnyMessage, Status>) -> Result<MetadataMap, Status> {
+    pub(crate) async fn end(self, result: Result<&dyn Encode, Status>) -> Result<MetadataMap, Status> {
         let Self { visit, mut transaction, origin, mut running } = self;
         // The method has returned, so it can no longer be interrupted.
         running.0 = None;
@@ -469,14 +470,15 @@ impl EntityTurn<'_> {
 }
 
 /// Returns the update that ends a call from the outbox, when its change is committed with the given result.
-fn end_of_call(id: EntryId, result: &Result<&dyn AnyMessage, Status>) -> Result<OutboxReport, Status> {
+fn end_of_call(id: EntryId, result: &Result<&dyn Encode, Status>) -> Result<OutboxReport, Status> {
     if !id.has_reply() {
         return Ok(OutboxReport { id, update: EntryUpdate::Delete });
     }
     let outcome = match result {
         Ok(response) => {
-            check_response_size(response.size())?;
-            Outcome::Done(response.encoded().into())
+            let encoded = response.to_wire()?;
+            check_response_size(encoded.len())?;
+            Outcome::Done(encoded.into())
         }
         Err(status) => Outcome::Failed(status.clone()),
     };

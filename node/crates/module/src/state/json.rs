@@ -10,37 +10,43 @@ use content_hash::ContentHasher;
 
 /// Serializes `state` as JSON, failing if it contains a value that JSON cannot represent.
 pub(crate) fn encode(state: &impl Serialize) -> Result<Vec<u8>, StateError> {
-    content_hash(state)?;
-    write(state)
+    content_hash(state).and_then(|_| write(state)).map_err(StateError::WriteJson)
 }
 
 /// Serializes `state` as JSON and verifies that it deserializes back to the same value.
 pub fn encode_checked<T: Serialize + DeserializeOwned>(state: &T) -> Result<Vec<u8>, StateError> {
-    let hash = content_hash(state)?;
-    let text = write(state)?;
+    let hash = content_hash(state).map_err(StateError::WriteJson)?;
+    let text = write(state).map_err(StateError::WriteJson)?;
     let read_back = parse::<T>(&text).map_err(StateError::ReadBack)?;
-    if content_hash(&read_back)? == hash {
+    if content_hash(&read_back).map_err(StateError::WriteJson)? == hash {
         return Ok(text);
     }
     // Different values can still have the same JSON, and only that is stored.
-    match difference(&sorted(decode(&text)?), &sorted(decode(&write(&read_back)?)?)) {
+    let again = write(&read_back).map_err(StateError::WriteJson)?;
+    match difference(&sorted(decode(&text)?), &sorted(decode(&again)?)) {
         None => Ok(text),
         Some(path) => Err(StateError::ChangedField { field: dotted(&path) }),
     }
 }
 
-fn content_hash(state: &impl Serialize) -> Result<u64, StateError> {
-    state.serialize(ContentHasher::TOP).map_err(|error| {
+/// Hashes a value regardless of the order of its collections, failing if JSON cannot represent it.
+pub(crate) fn content_hash<T: Serialize>(value: &T) -> Result<u64, JsonError> {
+    value.serialize(ContentHasher::TOP).map_err(|error| {
         // Tracking the path allocates for every key, so we only do it in a second pass after a failure.
-        let again = serde_path_to_error::serialize(state, ContentHasher::TOP);
-        StateError::WriteJson(again.err().map_or(JsonError::WithoutField(error), JsonError::InField))
+        let again = serde_path_to_error::serialize(value, ContentHasher::TOP);
+        again.err().map_or(JsonError::WithoutField(error), JsonError::InField)
     })
 }
 
-fn write(state: &impl Serialize) -> Result<Vec<u8>, StateError> {
-    serde_json::to_vec(state).map_err(|error| {
-        let again = serde_path_to_error::serialize(state, &mut serde_json::Serializer::new(Vec::new()));
-        StateError::WriteJson(again.err().map_or(JsonError::WithoutField(error), JsonError::InField))
+pub(crate) fn write<T: Serialize>(value: &T) -> Result<Vec<u8>, JsonError> {
+    let mut text = Vec::with_capacity(128);
+    append(value, &mut text).map(|()| text)
+}
+
+pub(crate) fn append<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), JsonError> {
+    serde_json::to_writer(out, value).map_err(|error| {
+        let again = serde_path_to_error::serialize(value, &mut serde_json::Serializer::new(Vec::new()));
+        again.err().map_or(JsonError::WithoutField(error), JsonError::InField)
     })
 }
 
@@ -127,8 +133,13 @@ pub(crate) fn decode<T: DeserializeOwned>(text: &[u8]) -> Result<T, StateError> 
     parse(text).map_err(StateError::ReadJson)
 }
 
-fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, JsonError> {
-    serde_json::from_slice(text).map_err(|error| {
+pub(crate) fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, JsonError> {
+    // Validating the whole text at once is faster than letting serde_json validate each string.
+    let parsed = match str::from_utf8(text) {
+        Ok(text) => serde_json::from_str(text),
+        Err(_) => serde_json::from_slice(text),
+    };
+    parsed.map_err(|error| {
         // As in `content_hash`, we only track the path in a second pass after a failure.
         let again = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(text));
         again.err().map_or(JsonError::WithoutField(error), JsonError::InField)

@@ -11,10 +11,18 @@
 
 mod probe;
 
-use std::{collections::BTreeMap, panic::catch_unwind};
+use std::{
+    any::type_name,
+    cell::Cell,
+    collections::{BTreeMap, BTreeSet},
+    panic::{AssertUnwindSafe, catch_unwind},
+};
 
 use indexmap::IndexMap;
-use outpost_placement::schema::{CATCH_ALL, Definition, Field, StateSchema, ValueShape};
+use outpost_proto::{
+    schema::{CATCH_ALL, Definition, Field, StateSchema, ValueShape},
+    signature::TypeSchema,
+};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -43,28 +51,76 @@ const STRING_SAMPLES: [&str; 10] = [
 
 /// Infers the schema of `T`, with the version set to 1.
 pub fn of<T: DeserializeOwned>() -> StateSchema {
-    let mut tracer =
-        SchemaTracer { run: run::<T>, definitions: Vec::new(), examples: IndexMap::new(), known: IndexMap::new() };
+    describe::<T>().schema
+}
+
+/// Infers the schema of `T`, along with the names of its types and a list of those that could not be traced.
+pub(crate) fn describe<T: DeserializeOwned>() -> TypeSchema {
+    trace(run::<T>, type_name::<T>())
+}
+
+fn trace(run: fn(SchemaProbe<'_>) -> ProbeOutcome, root_name: &'static str) -> TypeSchema {
+    let mut tracer = SchemaTracer {
+        run,
+        root_name,
+        definitions: Vec::new(),
+        examples: IndexMap::new(),
+        known: IndexMap::new(),
+        opaque: BTreeSet::new(),
+    };
     let root = tracer.shape(&[]);
-    StateSchema { version: 1, root, definitions: tracer.definitions }
+    let example = tracer.candidates(&root).first().unwrap_or(&Value::Null).to_string();
+    let mut names = vec![String::new(); tracer.definitions.len()];
+    for ((name, _), index) in tracer.known {
+        let path = name.split('<').next().unwrap_or(name);
+        path.rsplit("::").next().unwrap_or(path).clone_into(&mut names[index]);
+    }
+    let opaque = tracer.opaque.into_iter().map(str::to_owned).collect();
+    TypeSchema { schema: StateSchema { version: 1, root, definitions: tracer.definitions }, names, opaque, example }
 }
 
 fn run<T: DeserializeOwned>(probe: SchemaProbe<'_>) -> ProbeOutcome {
     // A handwritten `Deserialize` implementation might unwrap the probe's error.
-    catch_unwind(|| T::deserialize(probe).err().unwrap_or(ProbeOutcome::Accepted)).unwrap_or(ProbeOutcome::Other)
+    let run = AssertUnwindSafe(|| T::deserialize(probe).err().unwrap_or(ProbeOutcome::Accepted));
+    catch_unwind(run).unwrap_or(ProbeOutcome::Other)
 }
 
 struct SchemaTracer {
     run: fn(SchemaProbe<'_>) -> ProbeOutcome,
+    root_name: &'static str,
     definitions: Vec<Definition>,
     /// An example value for each completed definition, chosen so that it is likely to deserialize successfully.
     examples: IndexMap<usize, Value>,
     /// Index of each definition, keyed by type name and field or variant names.
     known: IndexMap<(&'static str, FieldNames), usize>,
+    /// Names of the types that could not be traced completely.
+    opaque: BTreeSet<&'static str>,
 }
 
 impl SchemaTracer {
     fn shape(&mut self, path: &[&'static str]) -> ValueShape {
+        let shape = self.requested_shape(path);
+        match shape {
+            ValueShape::Opaque if path.last() != Some(&CATCH_ALL) => self.list_as_opaque(path),
+            // Only the first element is known, which is enough for an array.
+            ValueShape::Tuple { length: 2.., .. } if !self.name_at(path).contains('[') => self.list_as_opaque(path),
+            _ => {}
+        }
+        shape
+    }
+
+    /// Returns the name of the type at `path`, or of the `Option` or newtype around it.
+    fn name_at(&self, path: &[&'static str]) -> &'static str {
+        let entered = Cell::new(self.root_name);
+        (self.run)(SchemaProbe { entered: Some(&entered), ..SchemaProbe::along(path) });
+        entered.get()
+    }
+
+    fn list_as_opaque(&mut self, path: &[&'static str]) {
+        self.opaque.insert(self.name_at(path));
+    }
+
+    fn requested_shape(&mut self, path: &[&'static str]) -> ValueShape {
         let ProbeOutcome::TypeRequest(request) = (self.run)(SchemaProbe::along(path)) else {
             return ValueShape::Opaque;
         };
@@ -175,7 +231,12 @@ impl SchemaTracer {
                 field.is_required = true;
             }
             // Without a valid value for this field, we cannot get past it to discover the remaining ones.
-            let Some(example) = examples.swap_remove(name) else { break };
+            let Some(example) = examples.swap_remove(name) else {
+                if names.last() != Some(&name) {
+                    self.list_as_opaque(path);
+                }
+                break;
+            };
             required.push((name, example));
         }
         let denies_unknown = matches!(self.offer(path, &[("no such field", Value::Null)]), ProbeOutcome::UnknownField);

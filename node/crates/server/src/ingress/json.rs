@@ -1,4 +1,5 @@
 //! Support for the [Connect protocol](https://connectrpc.com/docs/protocol) and for `google.api.http` transcoding.
+//! Methods that are defined in Rust have a simpler mapping of their own, in which the body passes through.
 //!
 //! ```text
 //! HTTP request ─▶ resolve method and codec ─▶ policy ─▶ intake ─▶ gRPC call (local or remote) ─▶ response
@@ -26,7 +27,7 @@ use outpost_call::{
     },
 };
 use outpost_core::config::IngressSettings;
-use outpost_json::{HttpRule, JsonApi, JsonMethod, UnknownNames};
+use outpost_json::{HttpRule, JsonApi, JsonMethod, UnknownNames, unwrap_json};
 use outpost_proto::descriptors::decode;
 
 use super::calls::{CallPeer, CallRouter};
@@ -48,14 +49,22 @@ enum TranscodingCodec {
     Proto,
     Json(Arc<JsonApi>, Arc<JsonMethod>),
     Rule(Arc<JsonApi>, Arc<HttpRule>),
+    /// The plain JSON of a Rust method, which only has to be wrapped in its envelope.
+    Rust(Arc<JsonMethod>),
 }
 
 impl TranscodingCodec {
+    /// Returns `true` if the client uses the Connect protocol, as opposed to plain HTTP.
+    fn is_connect(&self) -> bool {
+        matches!(self, Self::Proto | Self::Json(..))
+    }
+
     /// Encodes a response message and appends it to `out`. Returns the content type if the message specifies one.
     fn write(&self, message: &[u8], out: &mut Vec<u8>) -> Result<Option<HeaderValue>, CallError> {
         match self {
             Self::Proto => out.extend_from_slice(message),
             Self::Json(api, method) => api.write(method, None, message, out).map_err(CallError::InvalidResponse)?,
+            Self::Rust(_) => out.extend_from_slice(unwrap_json(message).map_err(CallError::InvalidResponse)?),
             Self::Rule(api, rule) if rule.has_raw_response => {
                 let body = api.raw_response_body(rule, message).map_err(CallError::InvalidResponse)?;
                 out.extend_from_slice(body.data);

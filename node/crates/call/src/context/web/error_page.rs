@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tonic::{Code, Status};
 
 use super::error::http_status;
-use crate::context::headers;
+use crate::context::{headers, refusal};
 
 /// Log throttles indexed by gRPC code, so that a flood of one error does not suppress others.
 static THROTTLES: [Mutex<LogThrottle>; 17] = [const { Mutex::new(LogThrottle::new()) }; 17];
@@ -17,10 +17,11 @@ pub type Result<T> = std::result::Result<T, Error>;
 
 /// An error that becomes a plain-text HTTP response, so that handlers can use `?` on calls to other modules.
 ///
+/// A `Refusal` gets the HTTP status that its variant declares, and its message is the response body.
 /// A [`Status`] gets the HTTP status code that `google.rpc.Code` defines for it. Any other error becomes a
 /// `500 Internal Server Error`.
 ///
-/// The error message is only included in the response if a module rejected the request with `InvalidArgument`,
+/// The message of a `Status` is only included in the response if a module rejected the request with `InvalidArgument`,
 /// `NotFound`, `AlreadyExists`, `FailedPrecondition`, `OutOfRange`, `PermissionDenied` or `Unauthenticated`.
 ///
 /// Other messages could reveal internal details such as nodes, shards or libraries, so the response contains the HTTP
@@ -53,10 +54,7 @@ pub struct Error(Status);
 
 impl<E: Into<Box<dyn std::error::Error + Send + Sync>>> From<E> for Error {
     fn from(error: E) -> Self {
-        match error.into().downcast::<Status>() {
-            Ok(status) => Self(*status),
-            Err(other) => Self(Status::internal(other.to_string())),
-        }
+        Self(refusal::status_of(error.into()))
     }
 }
 
@@ -85,7 +83,7 @@ pub fn error(status: Status) -> Response<String> {
         Some(b"request-timeout") => StatusCode::REQUEST_TIMEOUT,
         Some(b"request-too-large") => StatusCode::PAYLOAD_TOO_LARGE,
         Some(b"headers-too-large") => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
-        _ => http_status(status.code()),
+        _ => refusal::http_status(&status).unwrap_or_else(|| http_status(status.code())),
     };
     let is_invalid_input = reason.is_some_and(|reason| INVALID_INPUT.iter().any(|known| reason == known));
     let text = if is_safe_to_expose(&status) || is_invalid_input {

@@ -94,6 +94,7 @@ impl<Req, Res, const METHOD: u32> Call<Req, Res, METHOD> {
 
 impl Reminder {
     pub(crate) fn into_saved(self, name: &str, entity: &Key) -> Result<SavedReminder, Status> {
+        self.call.check_encoded()?;
         let Call { method, key, request, trace, mut options, .. } = self.call;
         let start = options.start.take();
         if options != CallOptions::default() {

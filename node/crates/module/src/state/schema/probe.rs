@@ -1,7 +1,7 @@
 //! A deserializer that follows a single path of fields and variants into a type, and then returns an error that
 //! describes the value expected there. This module performs no I/O.
 
-use std::{any::type_name, fmt::Display};
+use std::{any::type_name, cell::Cell, fmt::Display};
 
 use serde::{
     Deserializer,
@@ -82,11 +82,13 @@ pub(super) struct SchemaProbe<'a> {
     /// A sample to supply to the string type at the end of the path. If `None`, the probe reports what the type expects
     /// instead.
     pub(super) text: Option<&'a str>,
+    /// Receives the name of the innermost field or element type that the probe has entered.
+    pub(super) entered: Option<&'a Cell<&'static str>>,
 }
 
 impl<'a> SchemaProbe<'a> {
     pub(super) fn along(path: &'a [&'static str]) -> Self {
-        Self { path, members: None, text: None }
+        Self { path, members: None, text: None, entered: None }
     }
 
     /// Deserializes a child value using this probe. The probe stops afterwards, even if deserialization succeeds.
@@ -94,6 +96,9 @@ impl<'a> SchemaProbe<'a> {
     /// A type may validate its input after its visitor returns, so this is the earliest point at which a sample string
     /// is known to be valid.
     fn feed<'de, S: DeserializeSeed<'de>, T>(self, seed: S) -> Result<T, ProbeOutcome> {
+        if let Some(entered) = self.entered {
+            entered.set(type_name::<S::Value>());
+        }
         seed.deserialize(self).and(Err(ProbeOutcome::Accepted))
     }
 

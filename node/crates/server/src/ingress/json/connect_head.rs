@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderName, Uri};
 use outpost_call::context::{compression::Encoding, error::CallError};
 use outpost_json::{from_base64, parameters};
 
-const VERSION: HeaderName = HeaderName::from_static("connect-protocol-version");
+pub(super) const VERSION: HeaderName = HeaderName::from_static("connect-protocol-version");
 const TIMEOUT: HeaderName = HeaderName::from_static("connect-timeout-ms");
 
 /// Query parameters that the Connect protocol defines for `GET` requests.

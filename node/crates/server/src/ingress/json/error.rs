@@ -2,7 +2,7 @@
 
 use data_encoding::{BASE64, BASE64_NOPAD};
 use http::StatusCode;
-use outpost_call::context::message::Response;
+use outpost_call::context::{headers, message::Response, refusal};
 use outpost_json::{CODE_NAMES, JsonApi};
 use prost::Message as _;
 use serde_json::{Value, json};
@@ -47,6 +47,18 @@ pub(super) fn of_connect(status: &Status) -> Value {
         error["details"] = details.iter().map(connect_detail).collect();
     }
     error
+}
+
+/// Returns the HTTP status and the error body for a Rust method. `http` is the status that goes with the gRPC code.
+pub(super) fn of_rust_method(status: &Status, http: StatusCode) -> (StatusCode, Value) {
+    // gRPC prescribes a code that maps to 429, which would make clients retry.
+    if headers::is_request_too_large(status) {
+        return (StatusCode::PAYLOAD_TOO_LARGE, of_connect(&Status::invalid_argument(status.message())));
+    }
+    let Some(refusal) = refusal::of(status) else { return (http, of_connect(status)) };
+    let mut error = of_connect(&Status::new(status.code(), status.message()));
+    error["refusal"] = serde_json::from_str(&refusal.json).unwrap_or_default();
+    (refusal::http_status(status).unwrap_or(http), error)
 }
 
 fn connect_detail(any: &prost_types::Any) -> Value {

@@ -15,7 +15,8 @@ use outpost_call::{
         message::{Request, Response},
     },
 };
-use outpost_json::{HttpBody, HttpRule, JsonApi, ReadOptions, UnknownNames, parameters};
+use outpost_json::{HttpBody, HttpRule, JsonApi, JsonMethod, ReadOptions, UnknownNames, parameters, wrap_json};
+use percent_encoding::percent_decode_str;
 use tonic::body::Body;
 
 use super::{JsonIngress, TranscodingCodec, connect_head, error::unroutable};
@@ -96,29 +97,17 @@ impl Translation {
         let is_get = matches!(*request.method(), Verb::GET | Verb::HEAD);
         let media_type = media_type(request.headers());
         let path = url.path();
-        let method = api.method(path);
-        let is_connect = method.is_some() && (request.method() == Verb::POST || codec_in(&url).is_some());
-        let rule = if is_connect { Err(Vec::new()) } else { api.rule(request.method().as_str(), path) };
-        let (codec, streams) = match rule {
-            Ok(rule) => by_rule(api, rule, &media_type)?,
-            Err(verbs) if !verbs.is_empty() => {
-                return Err(method_not_allowed(Some(api), request, &verbs.join(", ").replace("GET", "GET, HEAD"), ""));
+        let (codec, streams) = match api.rust_method(path) {
+            Some(method) if !is_from_connect_client(request, &media_type) => {
+                by_signature(method, request, &media_type)?
             }
-            Err(_) if method.is_some() || table.find(path).is_ok_and(|slot| !api.has_service(slot.service())) => {
-                by_connect(api, request, &media_type)?
-            }
-            // Connect clients never send requests of this shape, so use the HTTP rule error format.
-            Err(_) if path.matches('/').count() != 2 || request.method() != Verb::POST => {
-                let message =
-                    format!("no HTTP rule matches `{path}`; to call a method directly, use `/package.Service/Method`");
-                return Err(unroutable(Some(api), StatusCode::NOT_FOUND, message));
-            }
-            Err(_) => {
-                let message = format!("method `{path}` not found; check the package, service and method names");
-                return Err(unroutable(None, StatusCode::NOT_FOUND, message));
-            }
+            _ => by_descriptors(api, table, request, &media_type)?,
         };
-        let path = if let TranscodingCodec::Rule(_, rule) = &codec { rule.method.path.as_str() } else { path };
+        let path = match &codec {
+            TranscodingCodec::Rule(_, rule) => &rule.method.path,
+            TranscodingCodec::Rust(method) => &method.path,
+            TranscodingCodec::Proto | TranscodingCodec::Json(..) => path,
+        };
         if url.path_and_query().is_none_or(|own| own != path) {
             *request.uri_mut() = path.parse().unwrap_or_default();
         }
@@ -129,13 +118,13 @@ impl Translation {
     /// Takes the body of a Connect `GET` request so that the caller can verify that it is empty. Returns `None` if the
     /// body has already ended.
     pub(super) fn take_unused_body(&self, request: &mut Request) -> Option<Body> {
-        let has_message_in_url = self.is_get && !matches!(self.codec, TranscodingCodec::Rule(..));
+        let has_message_in_url = self.is_get && self.codec.is_connect();
         if has_message_in_url && !request.body().is_end_stream() { Some(mem::take(request.body_mut())) } else { None }
     }
 
     /// Validates the remaining headers, converts them to their gRPC equivalents, and returns the body format.
     pub(super) fn apply(&self, request: &mut Request) -> Result<BodyFormat, CallError> {
-        let is_connect = !matches!(self.codec, TranscodingCodec::Rule(..));
+        let is_connect = self.codec.is_connect();
         let has_envelopes = is_connect && self.streams;
         // Most requests have none of these headers, and one scan is cheaper than looking up each of them.
         let has_options = request.headers().keys().any(is_option);
@@ -148,7 +137,7 @@ impl Translation {
             (message, encoding) = connect_head::message(&self.url)?;
             *request.body_mut() = Body::new(Full::new(message));
         }
-        let translator = self.translator(request.headers());
+        let translator = self.translator(request.headers())?;
         grpc_headers(request.headers_mut());
         *request.method_mut() = Verb::POST;
         *request.version_mut() = Version::HTTP_2;
@@ -169,10 +158,17 @@ impl Translation {
         Ok(())
     }
 
-    fn translator(&self, headers: &HeaderMap) -> Option<Translator> {
+    fn translator(&self, headers: &HeaderMap) -> Result<Option<Translator>, CallError> {
         let unknown = self.unknown;
-        match self.codec.clone() {
+        Ok(match self.codec.clone() {
             TranscodingCodec::Proto => None,
+            TranscodingCodec::Rust(method) => {
+                let key = self.key_in_url(&method)?;
+                Some(Box::new(move |json, _, out| {
+                    wrap_json(&key, json, out);
+                    Ok(())
+                }))
+            }
             TranscodingCodec::Json(api, method) => Some(Box::new(move |json, max, out| match json {
                 // Treat an empty body as an empty message.
                 [] => Ok(()),
@@ -191,7 +187,27 @@ impl Translation {
                         .map_err(CallError::InvalidRequest)
                 }))
             }
+        })
+    }
+
+    /// Validates the URL of a call to a Rust method, and returns its key, which is empty if the method takes none.
+    fn key_in_url(&self, method: &JsonMethod) -> Result<Vec<u8>, CallError> {
+        for (name, _) in self.url.query().into_iter().flat_map(parameters) {
+            let name = String::from_utf8_lossy(&name);
+            if method.has_argument(&name) {
+                return Err(CallError::InvalidRequest(format!(
+                    "argument `{name}` must be in the JSON body, not in the URL"
+                )));
+            }
         }
+        let key = self.url.path().get(method.path.len() + 1..).unwrap_or_default();
+        if key.is_empty() && method.has_key_in_url() {
+            return Err(CallError::InvalidRequest(format!(
+                "missing key; add it to the URL, as in `{}/KEY`",
+                method.path
+            )));
+        }
+        Ok(percent_decode_str(key).collect())
     }
 }
 
@@ -199,6 +215,75 @@ impl Translation {
 fn codec_in(url: &Uri) -> Option<String> {
     let (_, name) = parameters(url.query()?).find(|(name, _)| name == b"encoding")?;
     Some(String::from_utf8_lossy(&name).into_owned())
+}
+
+/// Returns `true` if a request has one of the marks that only Connect clients send. They see a Rust method's envelope.
+fn is_from_connect_client(request: &Request, media_type: &str) -> bool {
+    request.headers().contains_key(connect_head::VERSION)
+        || media_type == "application/proto"
+        || media_type.starts_with("application/connect+")
+        || (request.method() == Verb::GET && codec_in(request.uri()).is_some())
+}
+
+/// Returns the codec for a plain HTTP request to a Rust method, and whether the response is streamed.
+fn by_signature(
+    method: &Arc<JsonMethod>,
+    request: &Request,
+    media_type: &str,
+) -> Result<(TranscodingCodec, bool), Response> {
+    match *request.method() {
+        Verb::POST => {}
+        Verb::GET | Verb::HEAD if method.is_safe => {}
+        _ if method.is_safe => return Err(method_not_allowed(None, request, "GET, HEAD, POST", "")),
+        _ => {
+            return Err(method_not_allowed(
+                None,
+                request,
+                "POST",
+                "; GET is only supported for methods that take `&Entity`",
+            ));
+        }
+    }
+    if !matches!(media_type, "" | "application/json") {
+        return Err(unsupported_media_type(None, media_type, "send `content-type: application/json`"));
+    }
+    Ok((TranscodingCodec::Rust(Arc::clone(method)), method.streams_responses))
+}
+
+/// Returns the codec for a Connect request or an HTTP rule, and whether the response is streamed.
+fn by_descriptors(
+    api: &Arc<JsonApi>,
+    table: &ServiceTable,
+    request: &Request,
+    media_type: &str,
+) -> Result<(TranscodingCodec, bool), Response> {
+    let path = request.uri().path();
+    let method = api.method(path);
+    let is_connect = method.is_some() && (request.method() == Verb::POST || codec_in(request.uri()).is_some());
+    let rule = if is_connect { Err(Vec::new()) } else { api.rule(request.method().as_str(), path) };
+    match rule {
+        Ok(rule) => by_rule(api, rule, media_type),
+        Err(verbs) if !verbs.is_empty() => {
+            Err(method_not_allowed(Some(api), request, &verbs.join(", ").replace("GET", "GET, HEAD"), ""))
+        }
+        Err(_) if method.is_some() || table.find(path).is_ok_and(|slot| !api.has_service(slot.service())) => {
+            by_connect(api, request, media_type)
+        }
+        Err(_) if api.is_rust_service(path) => {
+            let message = format!("method `{path}` not found; check its name, and only add a key if it takes one");
+            Err(unroutable(None, StatusCode::NOT_FOUND, message))
+        }
+        // Connect clients never send requests of this shape, so use the HTTP rule error format.
+        Err(_) if path.matches('/').count() != 2 || request.method() != Verb::POST => {
+            let message =
+                format!("no HTTP rule matches `{path}`; to call a method directly, use `/package.Service/Method`");
+            Err(unroutable(Some(api), StatusCode::NOT_FOUND, message))
+        }
+        Err(_) => {
+            let message = format!("method `{path}` not found; check the package, service and method names");
+            Err(unroutable(None, StatusCode::NOT_FOUND, message))
+        }
+    }
 }
 
 /// Returns the codec for a request that matched an HTTP rule, and whether the response is streamed.

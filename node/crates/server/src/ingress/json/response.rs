@@ -71,7 +71,7 @@ pub(super) async fn translate(codec: TranscodingCodec, streams: bool, gzip: bool
     // If a call fails before sending any message, plain HTTP clients expect the error in the HTTP status.
     let fails = response.headers().get(Status::GRPC_STATUS).is_some_and(|code| code != "0");
     match &codec {
-        TranscodingCodec::Rule(..) if fails => unary(&codec, gzip, response).await,
+        _ if fails && !codec.is_connect() => unary(&codec, gzip, response).await,
         TranscodingCodec::Rule(_, rule) if streams && rule.has_raw_response => download(codec, response).await,
         _ if streams => stream(codec, response),
         _ => unary(&codec, gzip, response).await,
@@ -130,9 +130,10 @@ fn success(
 /// Builds an error response with the HTTP status that corresponds to the gRPC code.
 fn failure(codec: &TranscodingCodec, mut headers: HeaderMap, status: &Status) -> Response {
     let http = http_status(status.code());
-    let body = match codec {
-        TranscodingCodec::Rule(api, _) => error::of_rule(api, status, http),
-        TranscodingCodec::Proto | TranscodingCodec::Json(..) => error::of_connect(status),
+    let (http, body) = match codec {
+        TranscodingCodec::Rule(api, _) => (http, error::of_rule(api, status, http)),
+        TranscodingCodec::Rust(_) => error::of_rust_method(status, http),
+        TranscodingCodec::Proto | TranscodingCodec::Json(..) => (http, error::of_connect(status)),
     };
     let trailers = status.metadata().clone().into_headers();
     // Generic HTTP clients act on these headers, so also send them without the `trailer-` prefix.
@@ -186,7 +187,7 @@ fn stream(codec: TranscodingCodec, response: Response) -> Response {
     let media_type = match codec {
         TranscodingCodec::Proto => "application/connect+proto",
         TranscodingCodec::Json(..) => "application/connect+json",
-        TranscodingCodec::Rule(..) => "application/x-ndjson",
+        TranscodingCodec::Rule(..) | TranscodingCodec::Rust(_) => "application/x-ndjson",
     };
     let frames = stream::try_unfold(Some((codec, messages)), async |state| {
         let Some((codec, mut messages)) = state else { return Ok::<_, Infallible>(None) };
@@ -201,9 +202,9 @@ fn stream(codec: TranscodingCodec, response: Response) -> Response {
 }
 
 fn item(codec: &TranscodingCodec, message: &[u8]) -> Result<Bytes, CallError> {
-    let TranscodingCodec::Rule(..) = codec else {
+    if codec.is_connect() {
         return envelope::around(0, 2 * message.len(), |out| codec.write(message, out).map(drop));
-    };
+    }
     let mut line = br#"{"result":"#.to_vec();
     codec.write(message, &mut line)?;
     line.extend_from_slice(b"}\n");
@@ -224,12 +225,11 @@ fn end(codec: &TranscodingCodec, error: Option<&Status>, trailers: HeaderMap) ->
     if !lists.is_empty() {
         end["metadata"] = json!(lists);
     }
-    match (codec, error) {
-        (TranscodingCodec::Rule(..), None) => Bytes::new(),
-        (TranscodingCodec::Rule(..), Some(_)) => format!("{end}\n").into(),
-        _ => envelope::around(END, 2, |out| serde_json::to_writer(out, &end))
-            .expect("serializing a `Value` to a `Vec` cannot fail"),
+    if codec.is_connect() {
+        let end = envelope::around(END, 2, |out| serde_json::to_writer(out, &end));
+        return end.expect("serializing a `Value` to a `Vec` cannot fail");
     }
+    error.map_or_else(Bytes::new, |_| format!("{end}\n").into())
 }
 
 fn respond(mut headers: HeaderMap, media_type: HeaderValue, body: Body) -> Response {

@@ -19,7 +19,6 @@ use outpost_proto::{
     id::ModuleName,
     keys::metadata as keys,
     shard::Key,
-    v1::Reply,
 };
 use outpost_store::entry::{EntryId, OutboxEntry};
 use prost::Message as _;
@@ -229,13 +228,6 @@ fn success(response: Option<Bytes>) -> Outcome<Bytes> {
     }
 }
 
-/// Returns the encoded request for the entry's method.
-fn request_of(entry: &OutboxEntry) -> Bytes {
-    let Some(reply) = &entry.reply else { return entry.request.clone() };
-    let key = Bytes::copy_from_slice(&entry.key);
-    Reply { key, request: entry.request.clone(), ..Reply::clone(reply) }.encode_to_vec().into()
-}
-
 fn request_headers(id: &EntryId, call_id: &str) -> HeaderMap {
     let mut metadata = MetadataMap::new();
     metadata.insert_bin(headers::OUTBOX_ENTRY, MetadataValue::from_bytes(&id.encode_to_vec()));
@@ -319,7 +311,7 @@ impl Deliverable for EntryDelivery<'_> {
         }
         let mut permit = self.permit.take();
         let id = self.target()?;
-        let request = request_of(entry);
+        let request = entry.method_request();
         let headers = request_headers(&id, call_id);
         let call = SavedCall { method: &id.method, request: &request, trace: &entry.trace, call_id, timeout, headers };
         let mut channel = Cow::Borrowed(&dispatcher.channel);

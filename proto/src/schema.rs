@@ -1,4 +1,4 @@
-//! Schemas of serialized module state, and detection of schema changes that cannot be rolled back.
+//! Schemas of serde types, and detection of schema changes that cannot be rolled back.
 //!
 //! Unknown fields are preserved and written back at the same path, so optional fields can be added to or removed from a
 //! struct. The exception is structs inside a list, because list elements have no stable identity to attach the fields
@@ -6,10 +6,12 @@
 //!
 //! The rows of a collection never preserve unknown fields. They are usually written only once, so optional fields can
 //! be added or removed anywhere in a row.
+//!
+//! The same goes for the arguments and results of a method. There, an enum can also gain a variant, as it can in
+//! protobuf, although the new version must not send it until the old one is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use indexmap::IndexSet;
 use serde::{Deserialize, Serialize};
 
 /// The schema of a module's state, inferred from its `Deserialize` implementation.
@@ -78,11 +80,14 @@ pub struct Field {
     pub aliases: Vec<String>,
 }
 
-/// The kind of stored value that a [`StateSchema`] describes.
+/// The kind of value that a [`StateSchema`] describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Subject {
+pub(crate) enum Subject {
     State,
     Row,
+    Arguments,
+    Response,
+    Refusal,
 }
 
 impl Subject {
@@ -90,6 +95,9 @@ impl Subject {
         match self {
             Self::State => "state",
             Self::Row => "row",
+            Self::Arguments => "arguments",
+            Self::Response => "response",
+            Self::Refusal => "refusal",
         }
     }
 }
@@ -99,7 +107,7 @@ impl CollectionSchema {
     /// rows.
     pub fn one_way_changes(&self, next: &Self) -> Vec<String> {
         let mut changes = Vec::from_iter(self.position_change(next));
-        changes.extend(self.rows.one_way_changes_of(Subject::Row, &next.rows));
+        changes.extend(self.rows.changes_of(Subject::Row, &next.rows));
         changes
     }
 
@@ -125,7 +133,7 @@ impl StateSchema {
     /// Returns a description of each change in `next` that would prevent the two versions from reading each other's
     /// state.
     pub fn one_way_changes(&self, next: &Self) -> Vec<String> {
-        self.one_way_changes_of(Subject::State, next)
+        self.changes_of(Subject::State, next)
     }
 
     /// Returns the changes that would cause `next` to silently replace a stored value with its default.
@@ -133,7 +141,7 @@ impl StateSchema {
         self.renames_of(Subject::State, next)
     }
 
-    fn one_way_changes_of(&self, subject: Subject, next: &Self) -> Vec<String> {
+    pub(crate) fn changes_of(&self, subject: Subject, next: &Self) -> Vec<String> {
         if self.version != next.version {
             let name = subject.name();
             return vec![format!(
@@ -154,7 +162,7 @@ impl StateSchema {
             subject,
             old: self,
             new: next,
-            seen: IndexSet::new(),
+            seen: BTreeSet::new(),
             found: Vec::new(),
             renames: Vec::new(),
         };
@@ -185,7 +193,7 @@ struct SchemaComparison<'a> {
     new: &'a StateSchema,
     /// Pairs of definitions that have already been compared, and whether they were inside a list. This stops the
     /// recursion for self-referential types.
-    seen: IndexSet<(usize, usize, bool)>,
+    seen: BTreeSet<(usize, usize, bool)>,
     found: Vec<String>,
     renames: Vec<String>,
 }
@@ -193,8 +201,10 @@ struct SchemaComparison<'a> {
 impl SchemaComparison<'_> {
     fn shapes(&mut self, old: &ValueShape, new: &ValueShape, path: &str) {
         match (old, new) {
-            // Opaque values can't be compared statically. The state check covers them using samples of real state.
-            (ValueShape::Opaque, _) | (_, ValueShape::Opaque) => {}
+            // Opaque values can't be compared statically. The state check covers them using samples of real state. Calls
+            // have no such samples, so there a value must at least be opaque in both versions.
+            (ValueShape::Opaque, _) | (_, ValueShape::Opaque)
+                if matches!(self.subject, Subject::State | Subject::Row) => {}
             _ if self.old.kind(old) != self.new.kind(new) => {
                 let change = format!("type of `{path}` changed from {} to {}", self.old.kind(old), self.new.kind(new));
                 self.found.push(change);
@@ -253,9 +263,15 @@ impl SchemaComparison<'_> {
                 (Some(shape), None) => new.get(CATCH_ALL) == Some(shape),
                 (None, shape) => old.get(CATCH_ALL) == shape,
             };
+            let is_allowed = match self.subject {
+                Subject::State | Subject::Row => false,
+                Subject::Arguments | Subject::Response => !old.contains_key(name),
+                // A caller that doesn't know a refusal still receives its code and message.
+                Subject::Refusal => true,
+            };
             let reason = if may_be_rename {
                 "the change looks like a rename"
-            } else if !is_readable {
+            } else if !is_readable && !is_allowed {
                 "the other can only read it if it has no fields and the enum has a `#[serde(other)]` variant"
             } else {
                 continue;
@@ -274,7 +290,9 @@ impl SchemaComparison<'_> {
         path: &str,
     ) {
         for (name, field) in one.iter().filter(|(name, _)| !other.contains_key(*name)) {
-            let reason = if field.is_required {
+            let reason = if field.is_required && path == Subject::Arguments.name() {
+                "the argument is not an `Option`"
+            } else if field.is_required {
                 "the field is missing `#[serde(default)]`"
             } else if other_denies_unknown {
                 "the other version uses `deny_unknown_fields`"

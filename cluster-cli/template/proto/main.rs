@@ -1,0 +1,25 @@
+//! Assembles the modules into an application.
+
+mod counter;
+mod site;
+#[cfg(test)]
+mod tests;
+
+use outpost::prelude::*;
+
+/// Message types, servers and handles generated from the `.proto` file.
+mod v1 {
+    tonic::include_proto!("app.v1");
+}
+
+fn app() -> App {
+    // Only other modules can call the counter. To let clients call it, add `.public_methods(["Get"])`.
+    let counter = Module::entities("counter", || counter::Counter);
+    App::new(env!("CARGO_PKG_NAME"), env!("CARGO_PKG_VERSION"))
+        .add(counter.readable_by(["site"]))
+        .add(Module::web("site", site::new))
+}
+
+fn main() -> std::process::ExitCode {
+    app().main()
+}

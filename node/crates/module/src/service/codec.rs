@@ -1,0 +1,172 @@
+//! Converts the values of Rust services to and from JSON, and checks that doing so doesn't change them (INV-5).
+
+use std::{fmt::Debug, marker::PhantomData, sync::LazyLock};
+
+use indexmap::IndexMap;
+use memchr::memmem::Finder;
+use outpost_proto::signature::TypeSchema;
+use serde::{Serialize, de::DeserializeOwned};
+use tonic::Status;
+
+use crate::state::{error::JsonError, json, schema};
+
+static NULL: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new("null"));
+
+/// A type that a method can take or return.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be sent to another node",
+    label = "this type must implement `Debug`, `Serialize` and `Deserialize`",
+    note = "add `#[derive(Debug, serde::Serialize, serde::Deserialize)]` to it, or enable the `serde` feature of its crate"
+)]
+pub trait Value: Debug + Serialize + DeserializeOwned {}
+
+#[diagnostic::do_not_recommend]
+impl<T: Debug + Serialize + DeserializeOwned> Value for T {}
+
+/// Encodes and decodes the values of one type.
+pub struct Codec<T> {
+    hash: fn(&T) -> Result<u64, JsonError>,
+    append: fn(&T, &mut Vec<u8>) -> Result<(), JsonError>,
+    parse: fn(&[u8]) -> Result<T, JsonError>,
+    debug: fn(&T) -> String,
+    schema: fn() -> TypeSchema,
+    equals: Equals<T>,
+    /// Whether [`Codec::check`] is enabled, which is the case if the application is built with debug assertions.
+    is_checked: bool,
+}
+
+/// The `PartialEq` implementation of a type, if it has one.
+pub type Equals<T> = Option<fn(&T, &T) -> bool>;
+
+/// Provides [`Equals`] for any concrete type. If the inherent constant doesn't apply, that of [`NoEquality`] is used.
+pub struct Equality<T>(PhantomData<T>);
+
+impl<T: PartialEq> Equality<T> {
+    pub const EQUALS: Equals<T> = Some(T::eq);
+}
+
+pub trait NoEquality<T> {
+    const EQUALS: Equals<T> = None;
+}
+
+impl<T> NoEquality<T> for Equality<T> {}
+
+/// Creates the codec for a type.
+pub const fn codec<T: Value>(is_checked: bool, equals: Equals<T>) -> Codec<T> {
+    Codec {
+        hash: json::content_hash,
+        append: json::append,
+        parse: json::parse,
+        debug: |value| format!("{value:#?}"),
+        schema: schema::describe::<T>,
+        equals,
+        is_checked,
+    }
+}
+
+impl<T> Codec<T> {
+    /// Appends a value to `out`, failing if it contains something that JSON would replace with `null`.
+    pub fn append(&self, value: &T, out: &mut Vec<u8>) -> Result<(), JsonError> {
+        let start = out.len();
+        (self.append)(value, out)?;
+        let json = &out[start..];
+        // Hashing finds such values, but takes almost as long as serializing. A type with its own `Deserialize`, such as
+        // the `Option<Option<T>>` of a partial update, may restore them.
+        if NULL.find(json).is_some()
+            && let Err(error) = (self.hash)(value)
+            && !self.decode(json).is_ok_and(|copy| (self.hash)(&copy).is_err() && self.compare(value, &copy).is_ok())
+        {
+            return Err(error);
+        }
+        Ok(())
+    }
+
+    pub fn encode(&self, value: &T) -> Result<Vec<u8>, JsonError> {
+        let mut json = Vec::new();
+        self.append(value, &mut json).map(|()| json)
+    }
+
+    pub fn decode(&self, json: &[u8]) -> Result<T, JsonError> {
+        (self.parse)(json)
+    }
+
+    /// Hashes a value regardless of the order of its collections. This fails if [`Codec::append`] would.
+    pub fn hash(&self, value: &T) -> Result<u64, JsonError> {
+        (self.hash)(value).or_else(|_| json::content_hash(&json::parse::<serde_json::Value>(&self.encode(value)?)?))
+    }
+
+    pub fn schema(&self) -> TypeSchema {
+        (self.schema)()
+    }
+
+    /// In development and tests, checks that a value would arrive unchanged on another node.
+    #[inline]
+    pub fn check(&self, value: &T) -> Result<(), Unsendable> {
+        if self.is_checked { self.round_trip(value) } else { Ok(()) }
+    }
+
+    fn round_trip(&self, value: &T) -> Result<(), Unsendable> {
+        self.compare(value, &self.decode(&self.encode(value)?).map_err(Unsendable::Unreadable)?)
+    }
+
+    fn compare(&self, value: &T, copy: &T) -> Result<(), Unsendable> {
+        // `PartialEq` says nothing about a value that is not equal to itself.
+        let is_equal = self.equals.filter(|equals| equals(value, value)).map(|equals| equals(value, copy));
+        if is_equal == Some(true) {
+            return Ok(());
+        }
+        match changed_line(&(self.debug)(value), &(self.debug)(copy)) {
+            Some(line) => Err(Unsendable::Changed(line.to_owned())),
+            None if is_equal == Some(false) => Err(Unsendable::Unequal),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks and encodes an event, which is sent without an envelope.
+    pub fn write_event(&self, name: &str, event: &T, out: &mut Vec<u8>) -> Result<(), Status> {
+        let written = self.check(event).and_then(|()| Ok(self.append(event, out)?));
+        written.map_err(|error| error.into_status("event", name))
+    }
+
+    pub fn read_event(&self, name: &str, json: &[u8]) -> Result<T, Status> {
+        self.decode(json).map_err(|error| Status::internal(format!("failed to decode event `{name}`: {error}")))
+    }
+}
+
+/// The reason why a value cannot be sent to another node.
+#[derive(Debug, thiserror::Error)]
+pub enum Unsendable {
+    #[error("{0}")]
+    Unrepresentable(#[from] JsonError),
+    #[error("its JSON cannot be deserialized: {0}")]
+    Unreadable(JsonError),
+    #[error(
+        "`{0:.100}` changes when it is serialized and deserialized, which `#[serde(skip)]` or `untagged` can cause"
+    )]
+    Changed(String),
+    #[error("it is not equal to itself once it has been serialized and deserialized")]
+    Unequal,
+}
+
+impl Unsendable {
+    /// Returns the error for `part` of a method or event, such as the `arguments` of `/Mail/send`.
+    #[cold]
+    pub fn into_status(self, part: &str, name: &str) -> Status {
+        Status::internal(format!("cannot send the {part} `{}` to another node: {self}", name.trim_start_matches('/')))
+    }
+}
+
+/// Compares two values in their `{:#?}` form, and returns the name of a field that differs.
+///
+/// The order of the lines is ignored, because hash maps and sets iterate in a different order after a round trip.
+fn changed_line<'a>(value: &'a str, copy: &'a str) -> Option<&'a str> {
+    let mut surplus: IndexMap<&str, i64> = IndexMap::new();
+    for line in value.lines() {
+        *surplus.entry(line).or_default() += 1;
+    }
+    for line in copy.lines() {
+        *surplus.entry(line).or_default() -= 1;
+    }
+    let (line, _) = surplus.into_iter().find(|(_, count)| *count != 0)?;
+    Some(line.split_once(": ").map_or(line, |(name, _)| name).trim().trim_end_matches(','))
+}

@@ -1,0 +1,1 @@
+../../../cluster-cli/template/proto/site.rs

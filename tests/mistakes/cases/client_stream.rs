@@ -1,0 +1,8 @@
+struct Shop;
+
+#[outpost::service]
+impl Shop {
+    pub async fn add(&self, _items: outpost::Streaming<u32>) {} // here
+}
+
+fn main() {}

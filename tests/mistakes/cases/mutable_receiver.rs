@@ -1,0 +1,8 @@
+struct Shop;
+
+#[outpost::service]
+impl Shop {
+    pub async fn add(&mut self) {} // here
+}
+
+fn main() {}
