@@ -86,6 +86,25 @@ def insert_before(path, marker, text):
     path.write_text(source.replace(marker, text + marker))
 
 
+def add_rust_method(project, name, has_argument):
+    argument, value = (", value: u32", "value") if has_argument else ("", "0")
+    body = f"count.value = {value}; count.value"
+    method = f"pub async fn {name}(&self, count: &mut Entity<Count>{argument}) -> u32 {{ {body} }}\n"
+    insert_before(project / "src/counter.rs", "/// Returns the current value.", method)
+
+
+def add_proto_method(project, name, has_argument):
+    """Adds the same method to a .proto service, in which an argument requires a new request message."""
+    request, value = (f"{name.title()}Request", "_request.value") if has_argument else ("Name", "0")
+    parameters = f"&self, count: &mut Entity<Count>, _request: crate::v1::{request}"
+    method = f"async fn {name}({parameters}) -> Result<Count, Status> {{ count.value = {value}; Ok(**count) }}\n"
+    insert_before(project / "src/counter.rs", "async fn get(", method)
+    insert_before(project / "proto/app.proto", "rpc Get(", f"rpc {name.title()}({request}) returns (Count);\n")
+    if has_argument:
+        fields = "string name = 1; uint32 value = 2;"
+        insert_before(project / "proto/app.proto", "message Name ", f"message {request} {{ {fields} }}\n")
+
+
 def compare_new_methods(rust, checkout, cli, edits):
     proto = Project("proto", rust.directory.with_name("proto"), rust.flags)
     create_project(proto.directory, checkout, cli, "--proto")
@@ -93,16 +112,16 @@ def compare_new_methods(rust, checkout, cli, edits):
     shutil.copytree(rust.directory / "target", proto.directory / "target")
     subprocess.run(["cargo", "fetch", "--quiet"], cwd=proto.directory, check=True)
     build(proto)
-    ratios = []
-    for n in range(edits):
-        method = f"pub async fn set{n}(&self, count: &mut Entity<Count>) -> u32 {{ count.value = {n}; count.value }}\n"
-        insert_before(rust.directory / "src/counter.rs", "/// Returns the current value.", method)
-        parameters = "&self, count: &mut Entity<Count>, _: Name"
-        method = f"async fn set{n}({parameters}) -> Result<Count, Status> {{ count.value = {n}; Ok(**count) }}\n"
-        insert_before(proto.directory / "src/counter.rs", "async fn get(", method)
-        insert_before(proto.directory / "proto/app.proto", "rpc Get(", f"rpc Set{n}(Name) returns (Count);\n")
-        ratios.append(build(rust)[0] / build(proto)[0])
-    print(f"{rust.name}: rebuild after adding a method {statistics.median(ratios):.2f}x that with a .proto file")
+    for has_argument in [False, True]:
+        ratios = []
+        for n in range(edits):
+            name = f"set{int(has_argument)}{n}"
+            add_rust_method(rust.directory, name, has_argument)
+            add_proto_method(proto.directory, name, has_argument)
+            ratios.append(build(rust)[0] / build(proto)[0])
+        kind = "with" if has_argument else "without"
+        ratio = statistics.median(ratios)
+        print(f"{rust.name}: adding a method {kind} an argument takes {ratio:.2f}x as long as in a .proto file")
 
 
 def create_project(project, checkout, cli, *options):
