@@ -108,7 +108,8 @@ fn details(bytes: &[u8], types: Option<&DescriptorPool>) -> Vec<String> {
         if name == "outpost.v1.Refusal"
             && let Ok(refusal) = Refusal::decode(&*detail.value)
         {
-            return format!("refusal: {}", refusal.json);
+            let value = if refusal.json.is_empty() { "(too large to be sent)" } else { &refusal.json };
+            return format!("refusal: {value}");
         }
         let json = pool
             .get_message_by_name(name)

@@ -179,7 +179,7 @@ impl StateSchema {
             ValueShape::Map { .. } => "map",
             ValueShape::Defined(index) if matches!(self.definitions.get(*index), Some(Definition::Enum(_))) => "enum",
             ValueShape::Defined(_) => "struct",
-            ValueShape::Opaque => "unknown",
+            ValueShape::Opaque => "an opaque type",
         }
     }
 }

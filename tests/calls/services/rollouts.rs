@@ -110,7 +110,7 @@ async fn incompatible_versions_are_rejected() {
         ("n3", "field `arguments.address` exists in only one version"),
         ("n4", "type of `arguments.to` changed from string to u64"),
         ("n5", "cannot run a stored call to /Mail/send: invalid argument `letter.kind`: unknown variant `Receipt`"),
-        ("n6", "type of `arguments.to` changed from string to unknown"),
+        ("n6", "type of `arguments.to` changed from string to an opaque type"),
     ] {
         let refusal = refusal_of(&mut cluster, node).await;
         assert!(refusal.contains(problem), "{node}: {refusal}");

@@ -36,6 +36,11 @@ struct RpcStatus {
 pub fn to_status(mut message: String, mut json: String, http_status: u16) -> Status {
     message.truncate(message.floor_char_boundary(MAX_MESSAGE_SIZE));
     if json.len() > MAX_JSON_SIZE {
+        tracing::warn!(
+            size = json.len(),
+            limit = MAX_JSON_SIZE,
+            "a refusal is too large to be sent, so callers only receive its status and message; make its value smaller"
+        );
         json.clear();
     }
     // No code is used that a client or a node might respond to with a retry.

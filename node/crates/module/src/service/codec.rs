@@ -152,7 +152,10 @@ impl Unsendable {
     /// Returns the error for `part` of a method or event, such as the `arguments` of `/Mail/send`.
     #[cold]
     pub fn into_status(self, part: &str, name: &str) -> Status {
-        Status::internal(format!("cannot send the {part} `{}` to another node: {self}", name.trim_start_matches('/')))
+        Status::internal(format!(
+            "the {part} `{}` would not survive being sent to another node: {self}",
+            name.trim_start_matches('/')
+        ))
     }
 }
 

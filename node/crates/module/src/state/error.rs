@@ -36,8 +36,12 @@ pub enum StateError {
 #[derive(Debug, thiserror::Error)]
 pub enum JsonError {
     /// The path is printed last because it can be long and `outpost status` truncates messages.
-    #[error("{}, in field `{}`", .0.inner(), .0.path())]
+    #[error("{}{}", .0.inner(), in_field(.0.path()))]
     InField(serde_path_to_error::Error<serde_json::Error>),
     #[error("{0}")]
     WithoutField(serde_json::Error),
+}
+
+fn in_field(path: &serde_path_to_error::Path) -> String {
+    if path.iter().next().is_none() { String::new() } else { format!(", in field `{path}`") }
 }

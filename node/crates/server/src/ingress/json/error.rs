@@ -57,7 +57,10 @@ pub(super) fn of_rust_method(status: &Status, http: StatusCode) -> (StatusCode, 
     }
     let Some(refusal) = refusal::of(status) else { return (http, of_connect(status)) };
     let mut error = of_connect(&Status::new(status.code(), status.message()));
-    error["refusal"] = serde_json::from_str(&refusal.json).unwrap_or_default();
+    // An oversized refusal has no value.
+    if let Ok(value) = serde_json::from_str(&refusal.json) {
+        error["refusal"] = value;
+    }
     (refusal::http_status(status).unwrap_or(http), error)
 }
 
