@@ -2,7 +2,7 @@
 //!
 //! These functions perform no I/O. The scripts in `assets/` only render their output.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use outpost_proto::admin::v1::{Cluster, ClusterModule, DescribeResponse, ExplainResponse};
 use serde_json::{Value, json};
@@ -63,8 +63,10 @@ pub(super) fn cluster(snapshot @ ClusterSnapshot { cluster, rates, .. }: &Cluste
             "version": it.version, "modules": it.modules.len(), "cpu": rates.cpu.get(&it.name),
             "sockets": rates.sockets.get(&it.name)})
     });
+    let running = running_deliveries(rates);
     let modules = cluster.modules.iter().map(|it| {
-        json!({"name": it.name, "kind": it.kind, "state": it.state, "hosts": hosts(it), "problems": problems(it), "profile": profiles.get(&*it.name)})
+        json!({"name": it.name, "kind": it.kind, "state": it.state, "hosts": hosts(it), "problems": problems(it),
+            "profile": profiles.get(&*it.name), "running": running.get(&*it.name).unwrap_or(&0)})
     });
     json!({
         "head": snapshot.head(),
@@ -75,6 +77,21 @@ pub(super) fn cluster(snapshot @ ClusterSnapshot { cluster, rates, .. }: &Cluste
         "modules": modules.collect::<Value>(),
         "jobs": jobs(rates),
     })
+}
+
+/// Returns the number of jobs, events and one-way calls that each module is running.
+///
+/// Rates only count the calls that have ended, so a module that is busy with long jobs would otherwise look idle.
+fn running_deliveries(rates: &TrafficRates) -> BTreeMap<&str, u64> {
+    let mut running = BTreeMap::new();
+    for (_, sender) in rates.supervised.values().flatten() {
+        for backlog in &sender.backlogs {
+            for calls in &backlog.methods {
+                *running.entry(backlog.target.as_str()).or_default() += calls.running;
+            }
+        }
+    }
+    running
 }
 
 /// Returns the cron jobs of all modules, with one entry for each node that has scheduled a job.
@@ -148,9 +165,25 @@ pub(super) fn plan(explained: &ExplainResponse, node: &str) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use outpost_proto::admin::v1::StateLoss;
+    use outpost_proto::admin::v1::{Backlog, MethodBacklog, StateLoss, SupervisedModule};
 
     use super::*;
+
+    #[test]
+    fn running_jobs_count_toward_their_receiver() {
+        let sender = |node: &str, running| {
+            let methods = vec![MethodBacklog { running, ..MethodBacklog::default() }];
+            let backlogs = vec![Backlog { target: "agent".to_owned(), methods, ..Backlog::default() }];
+            (node.to_owned(), SupervisedModule { backlogs, ..SupervisedModule::default() })
+        };
+        let mut snapshot = ClusterSnapshot::default();
+        snapshot.rates.supervised.insert("chat".to_owned(), vec![sender("a", 3), sender("b", 4)]);
+        for name in ["agent", "chat"] {
+            snapshot.cluster.modules.push(ClusterModule { name: name.to_owned(), ..ClusterModule::default() });
+        }
+        let modules = &cluster(&snapshot)["modules"];
+        assert_eq!([&modules[0]["running"], &modules[1]["running"]], [7, 0]);
+    }
 
     #[test]
     fn lost_state_is_a_note_and_not_a_problem() {

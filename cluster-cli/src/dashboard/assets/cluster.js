@@ -1,6 +1,6 @@
 // The cluster page: current problems, the slowest module, module placement and node load.
 
-import { MAX_ROWS, bar, byName, count, statColumns, h, hosts, legend, link, problems, quiet, state, table, time } from "./view.js";
+import { MAX_ROWS, bar, byName, count, statColumns, h, hosts, legend, link, problems, quiet, state, table, time, whole } from "./view.js";
 
 // Maximum number of per-node columns. Larger clusters get a single "Hosts" column instead.
 const MAX_NODE_COLUMNS = 8;
@@ -50,6 +50,7 @@ export function clusterPage(data, matches) {
     ["Module", (it) => link(it.name)],
     ["State", (it) => state(it.state)],
     ...hostColumns(data.nodes),
+    ["Running jobs", (it) => whole.format(it.running), "number"],
     ...statColumns((it) => it.profile),
     ["Latency breakdown", (it) => bar(it.profile, longest, 150)],
   ];
