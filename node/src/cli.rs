@@ -392,9 +392,10 @@ async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCo
             return Ok(signal_exit_code(code));
         }
     };
-    if stopped.calls_cancelled > 0 || stopped.tasks_aborted > 0 {
+    if stopped != crate::StopReport::default() {
         tracing::warn!(
             stopped.calls_cancelled,
+            stopped.deliveries_interrupted,
             stopped.tasks_aborted,
             "stopped forcibly because `node.stop_timeout` elapsed"
         );

@@ -33,7 +33,7 @@ use outpost_core::{
     machine::{Runtimes, Threads},
     util::first_value,
 };
-use outpost_module::{Broadcast, StartError};
+use outpost_module::{Broadcast, StartError, delivery::running::RunningDeliveries};
 use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName, shard::abbreviate};
 use outpost_server::{IngressServer, NodeInfo, NodePhase, SocketTracker, migration::DriverCommand};
 use tokio::{
@@ -41,6 +41,7 @@ use tokio::{
     task::JoinSet,
     time::{Instant, sleep, sleep_until, timeout_at},
 };
+use tokio_util::sync::DropGuard;
 use tonic_health::server::HealthReporter;
 
 use crate::{module::program::Program, node::trace_export::Exporter};
@@ -85,6 +86,8 @@ pub struct Node {
     store: Option<Arc<outpost_store::node_store::NodeStore>>,
     topics: Arc<BroadcastHub>,
     sockets: Arc<SocketTracker>,
+    deliveries: RunningDeliveries,
+    _abort_deliveries: DropGuard,
     /// The module driver and other background tasks, which are aborted when the node is dropped.
     _tasks: JoinSet<()>,
     /// If a module gets stuck, this receives its name after all modules have been moved off this node.
@@ -98,6 +101,9 @@ pub struct Node {
 /// Minimum time that module tasks are given to exit, even if draining calls used up the entire stop timeout.
 const MIN_TASK_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
+/// Maximum time over which WebSockets are closed. The node keeps starting jobs until then.
+const MAX_SOCKET_CLOSING_TIME: Duration = Duration::from_secs(5);
+
 /// A summary of the work that was cancelled during [`Node::stop`].
 ///
 /// After a clean shutdown, all counts are zero, which is also the default value.
@@ -105,6 +111,8 @@ const MIN_TASK_GRACE_PERIOD: Duration = Duration::from_secs(5);
 pub struct StopReport {
     /// Number of calls that were still in flight at the deadline.
     pub calls_cancelled: usize,
+    /// Number of jobs, events and one-way calls that the node was still delivering at the deadline.
+    pub deliveries_interrupted: usize,
     /// Number of module tasks that were still running at the deadline.
     pub tasks_aborted: usize,
 }
@@ -231,11 +239,11 @@ impl Node {
     /// Shuts the node down gracefully.
     ///
     /// The node starts failing its readiness checks and hands its modules over to other nodes, if there are any. Once
-    /// `ingress.stop_delay` has elapsed, it stops accepting connections, waits for in-flight calls to finish and stops
-    /// its modules.
+    /// `ingress.stop_delay` has elapsed, it stops accepting connections, waits for in-flight calls and running jobs to
+    /// finish, and stops its modules.
     ///
-    /// Calls that are still running after `node.stop_timeout` are cancelled. Module tasks are always given at least 5
-    /// seconds to exit before they are aborted.
+    /// Calls and jobs that are still running after `node.stop_timeout` are cancelled. Module tasks are always given
+    /// at least 5 seconds to exit before they are aborted.
     ///
     /// # Cancel safety
     /// Dropping the future aborts the node immediately, just like dropping the `Node`.
@@ -254,7 +262,7 @@ impl Node {
             // modules have not moved yet, so each socket keeps working until it is closed.
             sleep_until(port_closes).await;
         }
-        self.sockets.close_gradually(self.settings.node.stop_timeout.get() / 4).await;
+        self.sockets.close_gradually(MAX_SOCKET_CLOSING_TIME.min(self.settings.node.stop_timeout.get() / 4)).await;
         self.cluster.begin_shutdown();
         // Limit the handover to half of the timeout, so that a module that cannot move still leaves time for in-flight
         // calls to finish.
@@ -285,10 +293,16 @@ impl Node {
             }
             pending().await
         };
-        let calls_cancelled = tokio::select! {
+        let finish = async {
+            let from_clients = self.ingress.finish(deadline).await;
+            let from_nodes = self.cluster.finish_calls(deadline).await;
+            (from_clients + from_nodes, self.deliveries.finish(deadline).await)
+        };
+        let (calls_cancelled, deliveries_interrupted) = tokio::select! {
             biased;
-            cancelled = async { self.ingress.finish(deadline).await + self.cluster.finish_calls(deadline).await } => cancelled,
+            remaining = finish => remaining,
             never = end_streams => never,
+            never = log_wait(&self.deliveries, deadline) => never,
         };
         if calls_cancelled > 0 {
             self.info.log_cancelled_calls();
@@ -306,6 +320,17 @@ impl Node {
         if let Some(traces) = self.traces {
             traces.finish().await;
         }
-        StopReport { calls_cancelled, tasks_aborted }
+        StopReport { calls_cancelled, deliveries_interrupted, tasks_aborted }
     }
+}
+
+/// Explains why a node is slow to stop. Never returns.
+async fn log_wait<T>(deliveries: &RunningDeliveries, deadline: Instant) -> T {
+    sleep(Duration::from_secs(1)).await;
+    let seconds = deadline.saturating_duration_since(Instant::now()).as_secs();
+    tracing::info!(
+        deliveries = deliveries.count(),
+        "waiting up to {seconds}s for running calls and jobs to finish (`node.stop_timeout`)"
+    );
+    pending().await
 }

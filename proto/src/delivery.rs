@@ -68,6 +68,28 @@ pub struct Attempts {
     #[prost(uint64, optional, tag = "9")]
     #[serde(default)]
     pub deferred_since_ms: Option<u64>,
+    /// The process that is still running an attempt, although it has given up the sender's shard.
+    #[prost(message, optional, tag = "10")]
+    #[serde(skip)]
+    pub claim: Option<AttemptClaim>,
+    /// Whether a slow attempt is in progress. Unlike `is_running`, this doesn't make a crash count against the delivery.
+    #[prost(bool, tag = "11")]
+    #[serde(skip)]
+    pub is_slow: bool,
+}
+
+/// A process's claim on a call whose attempt it is running.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct AttemptClaim {
+    /// Name of the node.
+    #[prost(string, tag = "1")]
+    pub node: String,
+    /// Generation of the node's process.
+    #[prost(uint64, tag = "2")]
+    pub generation: u64,
+    /// Time by which the attempt has timed out, in milliseconds since the Unix epoch.
+    #[prost(uint64, tag = "3")]
+    pub until_ms: u64,
 }
 
 impl Attempts {
@@ -133,6 +155,7 @@ impl MethodBacklog {
             sum.throttled += part.throttled;
             sum.dead_letters += part.dead_letters;
             sum.delivered += part.delivered;
+            sum.interrupted += part.interrupted;
             sum.lag_ms = sum.lag_ms.max(part.lag_ms);
             if sum.error.is_empty() {
                 sum.error = part.error;
@@ -162,6 +185,7 @@ mod tests {
             dead_letters: 3,
             delivered: 5,
             error: error.to_owned(),
+            interrupted: 1,
             lag_ms,
         };
         Backlog { target: "mail".to_owned(), methods: vec![method], ..Backlog::default() }

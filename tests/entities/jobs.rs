@@ -25,6 +25,8 @@ struct Runs {
     /// Whether new runs hang forever.
     hangs: AtomicBool,
     panics: AtomicBool,
+    /// Whether runs ask to be retried in an hour.
+    defers: AtomicBool,
     /// Number of hours by which the schedule is shifted on nodes that start afterwards.
     shift: AtomicU64,
     timeout: Option<Duration>,
@@ -43,6 +45,9 @@ impl Runs {
         let hangs = self.hangs.load(SeqCst);
         self.started.send_modify(|started| *started += 1);
         assert!(!self.panics.load(SeqCst), "out of paper");
+        if self.defers.load(SeqCst) {
+            return Err(outpost::retry_after(tonic::Status::resource_exhausted("429"), HOUR).into());
+        }
         if hangs { std::future::pending().await } else { Ok(()) }
     }
 }
@@ -147,6 +152,18 @@ async fn failing_job_is_retried_and_shown_until_a_later_run_succeeds() {
             troubles => Err(troubles.join("\n")),
         })
         .await;
+}
+
+#[tokio::test]
+async fn deferred_run_waits_for_the_requested_delay() {
+    let (cluster, runs) = start(nodes(1), |it| it).await;
+    runs.defers.store(true, SeqCst);
+    cluster.advance(HOUR * 13).await;
+    let deferred = runs.count();
+    assert!(deferred <= 3, "{deferred} runs");
+    runs.defers.store(false, SeqCst);
+    cluster.advance(HOUR * 2).await;
+    assert_eq!(runs.count(), deferred + 1);
 }
 
 #[tokio::test]

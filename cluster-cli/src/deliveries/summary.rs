@@ -16,7 +16,7 @@ use crate::{
     args::common::{DataOutput, ListArgs},
     error::CliError,
     output::Output,
-    text::{dash, table},
+    text::{count, dash, table},
 };
 
 /// A cluster-wide summary of delivery backlogs and event subscriptions.
@@ -122,6 +122,10 @@ impl DeliverySummary {
                 if queue.calls.dead_letters > 0 {
                     let name = queue.name();
                     text += &format!("{name} has dead letters; see `outpost delivery list --name {name}`\n");
+                }
+                if queue.calls.interrupted > 0 {
+                    let attempts = count(queue.calls.interrupted as usize, "interrupted attempt");
+                    text += &format!("{} has had {attempts}; the node logs have the causes\n", queue.name());
                 }
             }
             sections.push(text);

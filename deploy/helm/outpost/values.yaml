@@ -61,7 +61,7 @@ cluster:
 
 # Graceful shutdown timeout (the `node.stop_timeout` setting). The pod's termination grace period is the sum of this
 # value, `preStopSleepSeconds` and a 15-second margin.
-stopTimeoutSeconds: 20
+stopTimeoutSeconds: 75
 # How long a terminating pod keeps serving before it receives SIGTERM, which gives load balancers time to deregister it.
 # Set to 0 to disable. Requires Kubernetes 1.30 or later.
 preStopSleepSeconds: 3

@@ -29,7 +29,10 @@ use outpost_core::{
     machine::Threads,
 };
 use outpost_entity::{ProgramModels, StoreCatalog};
-use outpost_module::{SharedValues, StartError, StateFactory, delivery::attempt::DeliveryPolicy};
+use outpost_module::{
+    SharedValues, StartError, StateFactory,
+    delivery::{attempt::DeliveryPolicy, running::RunningDeliveries},
+};
 use outpost_placement::{CollectionSchema, HostingKind, Interface, ModuleDeclaration, Notice};
 use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName, options};
 use outpost_security::{ExternalTrust, Reloadable};
@@ -63,6 +66,7 @@ pub(super) struct AssembledModules {
     /// Wakes the module driver.
     pub(super) wake: Arc<Notify>,
     pub(super) lag: Arc<SchedulerLag>,
+    pub(super) deliveries: RunningDeliveries,
     /// Maximum message size, in bytes.
     pub(super) max_message: usize,
 }
@@ -98,6 +102,10 @@ pub(super) fn assemble(
     }
     let info = Arc::new(info);
     let runnables = runnables(app, program, configs, &info, &waits, settings, store);
+    let deliveries = RunningDeliveries::default();
+    for module in runnables.values() {
+        module.shared.get_or_insert_with(|| DeliveryPolicy::new(settings, deliveries.clone()));
+    }
     for name in &program.names {
         runnables[name].shared.get_or_insert_with(|| models.visible_to(name.as_str(), &durable));
     }
@@ -125,6 +133,7 @@ pub(super) fn assemble(
         waits,
         wake,
         lag,
+        deliveries,
         max_message,
     };
     Ok((modules, ModuleWorkload { runnables, notices }))
@@ -152,7 +161,6 @@ fn runnables(
             Arc::new(Slot::starting(service.clone(), Arc::clone(&entry.supervisor.info), Arc::clone(waits)))
         });
         let shared = SharedValues::default();
-        shared.get_or_insert_with(|| DeliveryPolicy::new(settings));
         if let Some(routes) = subscribers::routes(module, app, program, postgres_schema) {
             shared.get_or_insert_with(|| routes);
         }

@@ -142,6 +142,8 @@ pub(super) async fn wire(
         store: storage.store,
         topics,
         sockets,
+        _abort_deliveries: modules.deliveries.abort_on_drop(),
+        deliveries: modules.deliveries,
         _tasks: tasks,
         stuck,
         traces,

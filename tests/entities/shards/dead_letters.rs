@@ -81,7 +81,7 @@ async fn panicking_reminder_rolls_back_without_restart() {
 }
 
 #[tokio::test]
-async fn reminder_interrupted_by_two_crashes_is_dead_lettered() {
+async fn reminder_interrupted_by_three_crashes_is_dead_lettered() {
     let (mut cluster, counters, rig) = start(nodes(1), PLAIN, STORED).await;
     rig.calls.shut(true);
     // The reminders are refused until the restart, after which both are due at once.
@@ -90,16 +90,16 @@ async fn reminder_interrupted_by_two_crashes_is_dead_lettered() {
     cluster.stop("n1").await;
     rig.refusals.store(0, SeqCst);
     cluster.restart("n1").await;
-    // Both reminders are in flight during the first crash. After that, they run one at a time.
-    for arrivals in [2, 3] {
+    // Both reminders are in flight during the first two crashes. After that, they run one at a time.
+    for arrivals in [2, 4, 5] {
         rig.calls.reached(arrivals).await;
         cluster.kill("n1");
         rig.calls.wait_until_empty().await;
-        rig.calls.shut(arrivals == 2);
+        rig.calls.shut(arrivals < 5);
         cluster.restart("n1").await;
     }
     let reminder = &dead(&cluster, 1).await[0];
-    assert!(reminder.error.contains("two crashes"), "{reminder:?}");
+    assert!(reminder.error.contains("three crashes"), "{reminder:?}");
     assert_eq!(value(&cluster.handle("n1"), &reminder.key).await, 0);
     assert_eq!(rig.firings.load(SeqCst), 1);
 }

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use tonic::{Request, Response, Status};
 
 use crate::{
+    attempt_checks::WatchedAttempt,
     reply_checks::{self, COURIER, Ending, JOB_CONCURRENCY, Logbook, RunningJob},
     v1::{
         DepotHandle, Parcel,
@@ -108,8 +109,13 @@ impl Depot for DepotService {
         parcel.check_refusal()?;
         // The effect comes first, so that a call that times out or fails has still taken effect.
         reply_checks::ran(parcel.id);
+        let attempt = parcel.deadline_ms.is_none().then(|| WatchedAttempt::start(parcel.id));
         parcel.work().await;
-        fail_occasionally().map(Response::new)
+        let result = fail_occasionally();
+        if let Some(attempt) = attempt {
+            attempt.end(result.is_err());
+        }
+        result.map(Response::new)
     }
 
     async fn submit(&self, request: Request<Parcel>) -> Result<Response<()>, Status> {

@@ -23,6 +23,7 @@ compile_error!(
 );
 
 pub mod app;
+mod attempt_checks;
 pub mod availability;
 pub mod book;
 pub mod chaos;

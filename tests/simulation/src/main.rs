@@ -161,6 +161,8 @@ enum Broken {
     LeasedReplicas,
     /// Respond to a call while the commit that it shares with others is still in flight.
     OpenOutputGate,
+    /// Attempt a call although the previous owner of its sender is still running it.
+    IgnoredClaim,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -200,6 +202,7 @@ impl Options {
             Broken::LateEffect => SafetyRule::FailureRemovesCall,
             Broken::LeasedReplicas => SafetyRule::ReplicasNeedNoLease,
             Broken::OpenOutputGate => SafetyRule::ResponseWaitsForCommit,
+            Broken::IgnoredClaim => SafetyRule::ClaimIsRespected,
         });
         let with = self.with.iter().map(|extra| match extra {
             Extra::Suspend => Fault::Suspend,

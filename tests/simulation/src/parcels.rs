@@ -22,14 +22,19 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(500);
 
 fn random_parcel() -> Parcel {
     let work_ms = if rand::random() { rand::random_range(0..150) } else { 0 };
-    Parcel {
+    let parcel = Parcel {
         key: rand::random_range(0..SENDERS),
         id: reply_checks::next_id(),
         receiver: rand::random_ratio(2, 3).then(|| SENDERS + rand::random_range(0..RECEIVERS)),
         deadline_ms: rand::random_ratio(2, 3).then(|| rand::random_range(1..2 * work_ms + 100)),
         work_ms,
         is_refused: rand::random_ratio(1, 8),
+    };
+    // Some calls to `depot` take long enough to outlast a move of their sender.
+    if parcel.receiver.is_none() && parcel.deadline_ms.is_none() && rand::random_ratio(1, 2) {
+        return Parcel { work_ms: rand::random_range(200..800), ..parcel };
     }
+    parcel
 }
 
 async fn submit_job(channel: Channel) {

@@ -82,7 +82,7 @@ thread_local! {
     static VIOLATION: RefCell<Option<(&'static str, String)>> = RefCell::default();
 }
 
-fn violation(invariant: &'static str, text: String) {
+pub(crate) fn violation(invariant: &'static str, text: String) {
     VIOLATION.with_borrow_mut(|first| {
         first.get_or_insert((invariant, text));
     });
@@ -97,7 +97,8 @@ pub(crate) fn take_violation() -> Option<(&'static str, String)> {
 ///
 /// Such a run is meant to show that another check detects the rule, and the modules would only divert faults from it.
 pub(crate) fn configure(broken: Option<SafetyRule>) {
-    let is_enabled = matches!(broken, None | Some(SafetyRule::CallEndsInReply | SafetyRule::FailureRemovesCall));
+    let related = [SafetyRule::CallEndsInReply, SafetyRule::FailureRemovesCall, SafetyRule::ClaimIsRespected];
+    let is_enabled = broken.is_none_or(|rule| related.contains(&rule));
     HISTORY.with_borrow_mut(|history| history.is_enabled = is_enabled);
 }
 
@@ -268,7 +269,7 @@ pub(crate) fn last_check(is_rollback_unnoticed: bool) {
         history.stats.jobs = history.enqueued.intersection(&history.ran).count() as u64;
         let recent = history.enqueued.range(history.last_id_at_rollback + 1..);
         let missing: Vec<&u64> = recent.filter(|id| !history.ran.contains(id)).collect();
-        // A job becomes a dead letter if it is interrupted by two crashes.
+        // A job becomes a dead letter if it is interrupted by three crashes.
         if missing.len() > simulation::stored_outbox(QUEUES).values().map(Vec::len).sum() {
             violation("jobs run", format!("jobs {missing:?} were enqueued, but never ran"));
         }

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     app::{MODULES, MOVED, SERVICES},
+    attempt_checks,
     book::{self, Calls, Violation},
     chaos::{Chaos, Fault},
     clients::{self, ClientControl, ClientStrategy, MAX_WAITING},
@@ -456,7 +457,11 @@ fn scenario(
     }
     world.call(random.random_range(2..=4), random.random_range(5..=60), chaos.focus);
     book::lists(|lists| lists.slow = true);
-    simulation::disturb_store(true);
+    if plan.only == [Fault::Stop] {
+        attempt_checks::enable();
+    } else {
+        simulation::disturb_store(true);
+    }
     // Fault injection phase.
     let until = if plan.hog { world.now } else { world.now + plan.seconds * SECOND };
     while fine() && world.now < until {

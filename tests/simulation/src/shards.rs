@@ -429,7 +429,7 @@ fn check_twin(key: u32, undelivered: &BTreeMap<String, usize>, is_rollback_unnot
     }
 }
 
-/// Checks the twins, and that every reminder either fired or was dead-lettered after being interrupted by two crashes.
+/// Checks the twins, and that every reminder either fired or was dead-lettered because of crashes.
 pub fn last_check(is_rollback_unnoticed: bool) {
     NOTES.with_borrow(|notes| {
         for key in 0..KEYS {
@@ -450,12 +450,12 @@ fn missing_reminder() -> Option<KeyedEntry> {
     })
 }
 
-/// Returns `true` if the reminder that appends `id` was dead-lettered after being interrupted by two crashes.
+/// Returns `true` if the reminder that appends `id` was dead-lettered after being interrupted by three crashes.
 fn is_dead_reminder(key: u32, id: &str) -> bool {
     let (_, reminders) = simulation::stored_entity(VAULT, &Key::new(&key)).unwrap_or_default();
     let reminders = String::from_utf8_lossy(&reminders);
     // In the encoded list, a reminder's error comes after its request and before the next reminder's method name. The
     // text comes from `count_crash` in `node/crates/module/src/delivery/attempts.rs`.
     let own = reminders.split_once(id).and_then(|(_, rest)| rest.split(SERVICES[1]).next());
-    own.is_some_and(|own| own.contains("two crashes"))
+    own.is_some_and(|own| own.contains("three crashes"))
 }

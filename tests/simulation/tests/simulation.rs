@@ -72,6 +72,13 @@ fn invariants_hold_when_most_nodes_are_lost() {
     assert!(output.status.success(), "{}", text(&output));
 }
 
+/// Only a run without other faults checks that attempts are not interrupted.
+#[test]
+fn attempts_survive_graceful_stops() {
+    let output = simulate(&["run", "--seeds", "8", "--only", "stop"]);
+    assert!(output.status.success(), "{}", text(&output));
+}
+
 /// `.ci/slow hog` runs the same scenario for an hour.
 #[test]
 fn blocked_workers_do_not_expire_leases() {
@@ -128,6 +135,7 @@ fn simulation_detects_each_broken_rule() {
         ("two-holders", FEW, ["INV-22, two holders"; 2]),
         ("lost-reply", FEW, ["INV-25, lost reply"; 2]),
         ("late-effect", FEW, ["INV-26, late effect"; 2]),
+        ("ignored-claim --only stop", FEW, ["INV-32, repeated"; 2]),
         ("leased-replicas", FEW, ["INV-33, closed replica"; 2]),
         ("open-output-gate", SEEDS, ["INV-3, lost update"; 2]),
     ];

@@ -19,7 +19,7 @@ mod replica;
 mod service;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     net::SocketAddr,
     sync::{
         Arc,
@@ -70,6 +70,7 @@ pub(crate) struct Shared {
     pub(crate) expiry: Arc<LeaseExpiry>,
     pub(crate) leases: Mutex<LeaseTable>,
     pub(crate) leadership: watch::Sender<Leadership>,
+    pub(crate) silent: watch::Sender<BTreeSet<Incarnation>>,
     /// The head that the last renewal returned.
     pub(crate) head: watch::Sender<Option<LogHead>>,
     /// Notified when the next renewal should not wait for its turn.
@@ -139,6 +140,11 @@ impl Log {
     /// Subscribes to this node's view of the leader.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.0.leadership.subscribe()
+    }
+
+    /// Subscribes to the processes that have not renewed their leases in time, as of this node's last renewal.
+    pub fn silent(&self) -> watch::Receiver<BTreeSet<Incarnation>> {
+        self.0.silent.subscribe()
     }
 
     /// Returns what this node knows about the leases of the processes in `state`.

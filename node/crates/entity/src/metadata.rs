@@ -20,7 +20,7 @@ use outpost_store::{
 };
 use prost::Message;
 
-/// The part of an entity's row that Outpost maintains for queries.
+/// The part of an entity's row that Outpost maintains for queries and replies.
 ///
 /// It is appended to the encoded reminders, which use tag 1. The tags must never change.
 #[derive(Clone, PartialEq, Message)]
@@ -43,6 +43,10 @@ pub(crate) struct EntityMetadata {
     /// Whether any row under `collections_id` may have index entries.
     #[prost(bool, tag = "7")]
     pub(crate) has_entry_lists: bool,
+    /// A random number that tells the entity apart from earlier ones with the same key, so that it doesn't receive
+    /// their replies (INV-25). It is assigned when the entity first sends a call with a reply method.
+    #[prost(fixed64, optional, tag = "8")]
+    pub(crate) identity: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]

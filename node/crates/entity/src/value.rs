@@ -218,6 +218,9 @@ impl<T: Default> Entity<T> {
             }
         }
         self.discard_stored_rows();
+        if self.stored_metadata().identity.is_some() {
+            self.set_identity(None);
+        }
         self.state = T::default();
         self.exists = false;
         self.is_changed = true;
@@ -246,6 +249,8 @@ impl<T: ?Sized> Entity<T> {
     }
 
     /// Returns `false` if the entity has never been changed or has been deleted, so that it only has the default state.
+    ///
+    /// Sending a call that expects a reply counts as a change.
     #[must_use]
     pub fn exists(&self) -> bool {
         self.exists
@@ -391,7 +396,10 @@ impl<T: ?Sized> Entity<T> {
         self.extras.as_ref().map_or(0, |extras| extras.sent_bytes)
     }
 
-    pub(crate) fn send(&mut self, calls: Vec<Call>) {
+    pub(crate) fn send(&mut self, mut calls: Vec<Call>) {
+        for call in calls.iter_mut().filter(|call| call.options.reply_to.is_some()) {
+            call.options.sender_identity = Some(self.ensure_identity());
+        }
         let extras = self.extras.get_or_insert_default();
         extras.sent_bytes += calls.iter().map(|call| call.request.len()).sum::<usize>();
         extras.sent.extend(calls);
@@ -463,6 +471,22 @@ impl<T: ?Sized> Entity<T> {
 impl<T: ?Sized> Entity<T> {
     pub(crate) fn stored_metadata(&self) -> &EntityMetadata {
         self.metadata.as_deref().unwrap_or(EntityMetadata::empty())
+    }
+
+    /// Returns the entity's [identity](EntityMetadata::identity), after creating it and the entity if necessary.
+    fn ensure_identity(&mut self) -> u64 {
+        if let Some(identity) = self.stored_metadata().identity {
+            return identity;
+        }
+        let identity = rand::random();
+        self.set_identity(Some(identity));
+        self.exists = true;
+        self.is_changed = true;
+        identity
+    }
+
+    fn set_identity(&mut self, identity: Option<u64>) {
+        self.metadata = EntityMetadata { identity, ..self.stored_metadata().clone() }.into_shared();
     }
 
     /// Lets the entity's methods access the module's collections, if it has any.

@@ -1,6 +1,7 @@
 //! The [`Context`] and [`Config`] factory parameters.
 
 use std::{
+    collections::BTreeSet,
     ops::Deref,
     panic::AssertUnwindSafe,
     sync::{
@@ -189,7 +190,7 @@ impl Context {
 
     /// Completes once at least one of the given methods is not [paused](Context::is_paused).
     #[doc(hidden)]
-    pub async fn any_resumed(&self, methods: &std::collections::BTreeSet<String>) {
+    pub async fn any_resumed(&self, methods: &BTreeSet<String>) {
         let mut state = self.ownership.0.state.clone();
         if state
             .wait_for(|state| methods.iter().any(|method| !state.paused_methods.contains_key(method)))
@@ -415,13 +416,15 @@ struct OwnershipState {
 
 debug_fields!(OwnershipState { epoch });
 
-/// A handle for proposing commands to the placement log on behalf of this node.
+/// A handle to this node's membership in the cluster, through which it proposes commands to the placement log.
 #[derive(Clone)]
 pub struct Proposer {
     pub me: Incarnation,
     /// The proposal function. The reference is weak because a context can outlive its node and must not keep the log
     /// running.
     pub propose: std::sync::Weak<ProposeFn>,
+    /// The processes whose leases have run out.
+    pub silent: watch::Receiver<BTreeSet<Incarnation>>,
 }
 
 /// A function that proposes a command to the placement log, returning the entry's index if the command is known to have

@@ -7,4 +7,5 @@ pub mod attempt;
 pub mod attempts;
 pub mod cron;
 pub mod jobs;
+pub mod running;
 pub mod source;

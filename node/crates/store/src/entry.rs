@@ -35,6 +35,8 @@ pub(crate) const DEADLINE_STREAM_LEN: usize = 16;
 pub const DEAD_LETTER: i64 = -1;
 /// Sentinel value in the `due_ms` column that overrides the retry time in an entry's history.
 pub(crate) const RETRY_NOW: i64 = 1;
+/// Sentinel value in the `due_ms` column of an entry whose history has a [claim](Attempts::claim).
+pub(crate) const CLAIMED: i64 = 2;
 
 /// Uniquely identifies an outbox entry. The ID is sent to the receiver along with the call, encoded as protobuf.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -63,6 +65,9 @@ pub struct EntryId {
     /// gRPC path of the sender's method that receives the outcome. Empty if the call has no reply.
     #[prost(string, tag = "8")]
     pub reply_to: String,
+    /// The identity of the entity that awaits the reply, which tells it apart from a later one with the same key.
+    #[prost(fixed64, optional, tag = "9")]
+    pub sender_identity: Option<u64>,
 }
 
 /// Returns the ID of a new stream, for a call that is not ordered.
@@ -121,6 +126,8 @@ pub struct OutboxEntry {
     pub attempts: Vec<u8>,
     /// Whether the entry is a dead letter that requires operator action.
     pub is_dead_letter: bool,
+    /// Whether the history has a claim that was still valid when the entry was read.
+    pub is_claimed: bool,
     /// If the call has a reply method, and its receiver can only commit a change by ending the call: the epoch since
     /// which the receiver had been in the cluster when the call was sent.
     ///
@@ -172,13 +179,16 @@ impl OutboxEntry {
             not_before_ms: self.not_before.map(|time| time.0),
             sender: self.sender.clone(),
             reply: None,
+            sender_identity: self.id.sender_identity,
         };
         envelope.into_column()
     }
 
     /// Fills in the fields that are stored in the `request` column.
     pub(crate) fn with_request_column(mut self, column: Bytes) -> Self {
-        let Envelope { reply_to, transactional_since, request, not_before_ms, sender, reply } = Envelope::read(column);
+        let Envelope { reply_to, transactional_since, request, not_before_ms, sender, reply, sender_identity } =
+            Envelope::read(column);
+        self.id.sender_identity = sender_identity;
         if reply.is_none() {
             self.id.reply_to = reply_to;
         }
@@ -227,6 +237,7 @@ impl OutboxReport {
     pub fn due_column(&self) -> i64 {
         match &self.update {
             EntryUpdate::Attempts(attempts) if attempts.is_dead_letter => DEAD_LETTER,
+            EntryUpdate::Attempts(attempts) if attempts.claim.is_some() => CLAIMED,
             EntryUpdate::Attempts(attempts) => i64::try_from(attempts.retry_ms).unwrap_or(i64::MAX - 1),
             EntryUpdate::Delete | EntryUpdate::Reply(_) => 0,
         }

@@ -1,7 +1,7 @@
 //! The encoding of an outbox entry's `request` column.
 //!
-//! Most entries store only their request. An entry with more to store wraps the request in an [`Envelope`], whose field
-//! numbers are reserved by protobuf, so that the first bytes of the column tell the two apart.
+//! Most entries store only their request. An entry with more to store wraps the request in an [`Envelope`], which
+//! starts with a field number that protobuf reserves, so that the first bytes of the column tell the two apart.
 
 use bytes::Bytes;
 use outpost_proto::v1::Reply;
@@ -29,6 +29,9 @@ pub(crate) struct Envelope {
     /// The outcome of the call. The store appends this field when it turns the call into its reply.
     #[prost(message, optional, tag = "19999")]
     pub(crate) reply: Option<Reply>,
+    /// Only set for calls that have a reply method.
+    #[prost(fixed64, optional, tag = "20000")]
+    pub(crate) sender_identity: Option<u64>,
 }
 
 impl Envelope {

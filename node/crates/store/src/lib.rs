@@ -28,6 +28,7 @@
 )]
 
 pub mod batch;
+mod claims;
 mod collections;
 mod committer;
 pub mod condition;

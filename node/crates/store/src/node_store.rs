@@ -31,7 +31,6 @@ use crate::{
     fence::{self, FenceClaim},
     index_stamps::{self, StampUpdate, StoredStamps},
     maintenance::Maintenance,
-    outbox::BucketSummary,
     outbox_pages::{self, EntryPage, PageRequest},
     pacing::Pace,
     pending_work::PendingWork,
@@ -169,19 +168,9 @@ impl NodeStore {
         self.outbox_pages.submit(request, outbox_pages::PAGE_BYTES).await
     }
 
-    /// Summarizes the outbox entries in the hash range whose sequence numbers are less than `below`.
-    ///
-    /// This method is cancel safe.
-    pub async fn scan_buckets(
-        &self,
-        module: &str,
-        range: HashRange,
-        below: i64,
-    ) -> Result<Vec<BucketSummary>, StoreError> {
-        if !self.pending_work.submit(module.to_owned(), 0).await?.has_entries {
-            return Ok(Vec::new());
-        }
-        self.database.scan_buckets(module, range, below).await
+    /// Returns `true` if any shard of the module has outbox entries. This method is cancel safe.
+    pub async fn has_entries(&self, module: &str) -> Result<bool, StoreError> {
+        Ok(self.pending_work.submit(module.to_owned(), 0).await?.has_entries)
     }
 
     /// Returns the next page of entities in the hash range that are due at or before `until`.

@@ -64,10 +64,10 @@ macro_rules! selected {
 /// The SQL `WHERE` condition for the entries that match an [`EntryFilter`] and have failed at least once.
 ///
 /// Without the casts, SQLite would prefer the primary key to the index of failed entries, and scan the entire backlog.
-/// PostgreSQL ignores them.
+/// PostgreSQL ignores them. That index also contains the [claimed](crate::entry::CLAIMED) entries.
 macro_rules! selected_and_failed {
     () => {
-        "due_ms <> 0 AND CAST(module AS TEXT) = $1 AND CAST(hash AS BIGINT) BETWEEN $2 AND $3 \
+        "due_ms <> 0 AND due_ms <> 2 AND CAST(module AS TEXT) = $1 AND CAST(hash AS BIGINT) BETWEEN $2 AND $3 \
          AND (length($4) = 0 OR key = $4) AND ($5 = '' OR method = $5)"
     };
 }
@@ -115,7 +115,7 @@ pub(crate) fn read_entry(module: &str, mut row: Columns) -> OutboxEntry {
             number: row.number(),
             nonce: row.number(),
             method: row.text(),
-            reply_to: String::new(),
+            ..EntryId::default()
         },
         key: row.bytes(),
         sent_at: row.time(),
@@ -136,7 +136,7 @@ impl StoreDatabase {
     /// several summaries, which add up.
     ///
     /// The total time depends on the size of the backlog, but each query reads a limited number of entries.
-    pub(crate) async fn scan_buckets(
+    pub async fn scan_buckets(
         &self,
         module: &str,
         range: HashRange,

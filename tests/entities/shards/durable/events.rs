@@ -510,13 +510,13 @@ async fn call_that_keeps_losing_the_node_of_its_receiver_becomes_a_dead_letter()
         .await;
     post.desk.latch.shut(true);
     post.publish("ada", 1).await;
-    for attempts in 1..=3 {
+    for attempts in 1..=4 {
         post.desk.latch.reached(attempts).await;
         post.cluster.kill("n2");
         post.cluster.restart("n2").await;
     }
     let list =
         wait_for_deliveries(&post.cluster, "source", |list| list.deliveries.iter().any(|it| it.is_dead_letter)).await;
-    assert_eq!(list.deliveries[0].attempts, 3);
+    assert_eq!(list.deliveries[0].attempts, 4);
     assert!(list.deliveries[0].error.contains("crashes"), "{list:?}");
 }

@@ -3,6 +3,7 @@
 mod deadlines;
 mod fairness;
 mod fixture;
+mod handovers;
 mod job_queue;
 mod limits;
 mod releases;

@@ -169,6 +169,8 @@ pub enum CallError {
     InvalidIndexValue(String),
     #[error("entity not found: all keys with its prefix have been deleted")]
     EntityDeleted,
+    #[error("entity not found: the one that sent the call has been deleted")]
+    SenderDeleted,
 }
 
 /// The budget limit that caused a call to be rejected.
@@ -258,7 +260,7 @@ impl CallError {
             }
             // Avoid `UNAVAILABLE` here, since clients and proxies would retry the call automatically.
             Self::PoisonCall { .. } => (Code::Internal, MAYBE, "poison-call"),
-            Self::CancelledByMove { .. } | Self::Moved { .. } => (Code::Unavailable, MAYBE, "moved"),
+            Self::CancelledByMove { .. } | Self::Moved { .. } => (Code::Unavailable, MAYBE, headers::MODULE_MOVED),
             Self::LeaseLost { .. } => (Code::Unavailable, MAYBE, "lease-lost"),
             Self::Fenced { .. } => (Code::Unavailable, MAYBE, "fenced"),
             Self::QueueFull { .. } | Self::QueueBytesExceeded { .. } => (Code::ResourceExhausted, NO, "queue-full"),
@@ -277,7 +279,7 @@ impl CallError {
             Self::StaleReminder => (Code::Aborted, NO, "stale-reminder"),
             Self::UniqueViolation { .. } => (Code::AlreadyExists, MAYBE, headers::UNIQUE_VIOLATION),
             Self::InvalidIndexValue(_) => (Code::InvalidArgument, MAYBE, headers::INVALID_INDEX_VALUE),
-            Self::EntityDeleted => (Code::NotFound, MAYBE, headers::ENTITY_DELETED),
+            Self::EntityDeleted | Self::SenderDeleted => (Code::NotFound, MAYBE, headers::ENTITY_DELETED),
             Self::MalformedCall(_) => (Code::InvalidArgument, NO, "malformed-call"),
             Self::InvalidRequest(_) | Self::InvalidCompression(_) => (Code::InvalidArgument, NO, "invalid-request"),
             Self::InvalidResponse(_) => (Code::Internal, MAYBE, "invalid-response"),
@@ -401,6 +403,7 @@ mod tests {
             CallError::UniqueViolation { index: String::new() },
             CallError::InvalidIndexValue(String::new()),
             CallError::EntityDeleted,
+            CallError::SenderDeleted,
         ]
     }
 

@@ -175,6 +175,8 @@ pub(crate) const UNIQUE_VIOLATION: &str = "unique-violation";
 pub(crate) const INVALID_INDEX_VALUE: &str = "invalid-index-value";
 /// Reason code used when an entity's key starts with a deleted prefix.
 pub const ENTITY_DELETED: &str = "entity-deleted";
+/// The reason of an error for a call that was cancelled because its module moved or restarted.
+pub const MODULE_MOVED: &str = "moved";
 /// Reason code used when a request's key is missing, empty or too long.
 pub(crate) const INVALID_KEY: &str = "invalid-key";
 /// Reason code used when a request has a malformed idempotency key.

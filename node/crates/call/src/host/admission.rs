@@ -121,6 +121,9 @@ impl Local {
         }
         let AdmissionRequest { shard, path, mut context, .. } = *call;
         context.is_delivery = call.claim.requester == Requester::DELIVERY;
+        if context.is_delivery {
+            pass.count_attempt();
+        }
         Ok(Some(Execution { local: self, shard, path, context, pass }))
     }
 }

@@ -68,6 +68,8 @@ pub struct Gate {
     waiting: Mutex<Slab<Option<Waker>>>,
     /// Number of in-flight calls with a streaming response.
     streams: AtomicUsize,
+    /// Number of in-flight calls that are delivery attempts.
+    attempts: AtomicUsize,
     /// Generation counter, incremented whenever the gate is opened or retired. Actions that depend on a specific
     /// generation hold this lock while they run.
     generation: Mutex<u64>,
@@ -302,6 +304,14 @@ impl Gate {
         self.wait_until(|| self.streams() == 0).await;
     }
 
+    /// Waits for all delivery attempts to complete. The gate must be closed.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn attempts_drained(&self) {
+        self.wait_until(|| self.attempts.load(Ordering::SeqCst) == 0).await;
+    }
+
     async fn wait_until(&self, done: impl Fn() -> bool) {
         loop {
             // Create the future before checking the condition to avoid missing a notification.
@@ -407,6 +417,7 @@ pub struct GateGuard {
     entered: GateTicket,
     waits: CancelRegistration,
     streams: bool,
+    is_attempt: bool,
     /// The call's budget permit, shared by all guards that belong to the call.
     permit: Option<Arc<Permit>>,
 }
@@ -414,7 +425,14 @@ pub struct GateGuard {
 impl GateGuard {
     /// Creates a guard for a call that has already entered `gate`.
     pub(crate) fn of(gate: &Arc<Gate>, entered: GateTicket) -> Self {
-        Self { gate: Arc::clone(gate), entered, waits: CancelRegistration::default(), streams: false, permit: None }
+        Self {
+            gate: Arc::clone(gate),
+            entered,
+            waits: CancelRegistration::default(),
+            streams: false,
+            is_attempt: false,
+            permit: None,
+        }
     }
 
     pub fn with(mut self, permit: Permit) -> Self {
@@ -432,6 +450,12 @@ impl GateGuard {
         if !std::mem::replace(&mut self.streams, true) {
             self.gate.streams.fetch_add(1, Ordering::SeqCst);
         }
+    }
+
+    /// Marks the call as a delivery attempt. This must be called at most once.
+    pub(crate) fn count_attempt(&mut self) {
+        self.is_attempt = true;
+        self.gate.attempts.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Checks whether the call may return its response. See [`Gate::may_respond`] for details.
@@ -479,6 +503,9 @@ impl Drop for GateGuard {
             // `leave` only notifies waiters when the gate is closing, but `Gate::streams_drained` can also be waiting
             // while it is open.
             self.gate.left.notify_waiters();
+        }
+        if self.is_attempt {
+            self.gate.attempts.fetch_sub(1, Ordering::SeqCst);
         }
         self.gate.leave(self.entered);
     }

@@ -166,6 +166,7 @@ impl LeaseRenewal {
         let now = Instant::now();
         let mut table = self.log.0.leases.lock();
         table.observe(now, rows, state, &self.members.borrow());
+        self.log.0.silent.send_replace(table.silent(now));
         let leadership = table.leadership(now, state);
         let is_new = intent.last_wanted.is_none() && intent.row.claim == 0;
         let may_claim = leadership.contact == LeaderContact::CutOff && (is_new || table.has_unused_claim(now, state));

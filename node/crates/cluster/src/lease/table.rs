@@ -4,7 +4,12 @@
 //! The leader is the node that runs the scheduler. It is not elected, and nodes can briefly disagree about it, because
 //! every change is checked by the log.
 
-use std::{cmp::Reverse, collections::BTreeMap, net::SocketAddr, time::Duration};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    time::Duration,
+};
 
 use outpost_core::machine::probes::{self, SafetyRule};
 use outpost_placement::{Assignment, Move, State};
@@ -220,6 +225,12 @@ impl LeaseTable {
         let is_abandoned =
             |watched: &&WatchedRow| now - watched.unchanged_since >= MIN_REMOVAL_DELAY.max(self.lease_of(watched) * 4);
         self.rows.values().filter(is_abandoned).map(|it| it.row.clone()).collect()
+    }
+
+    /// Returns the processes that have not written their rows for a whole lease, and have probably crashed.
+    pub(crate) fn silent(&self, now: Instant) -> BTreeSet<Incarnation> {
+        let silent = self.rows.values().filter(|watched| now - watched.unchanged_since >= self.lease_of(watched));
+        silent.map(|watched| watched.row.process.clone()).collect()
     }
 
     /// Returns the last seen row of a process.

@@ -161,6 +161,7 @@ impl Log {
             expiry: Arc::default(),
             leases: Mutex::new(LeaseTable::new(me.clone(), options.lease)),
             leadership: watch::Sender::default(),
+            silent: watch::Sender::default(),
             head: watch::Sender::default(),
             renew_now: Notify::new(),
             peers: PeerConnections::new(options.trust),

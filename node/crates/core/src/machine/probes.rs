@@ -72,6 +72,8 @@ pub enum SafetyRule {
     ReplicasNeedNoLease,
     /// A call only responds once the changes that it has made or seen are committed, even if another call commits them.
     ResponseWaitsForCommit,
+    /// A shard's new owner leaves a call alone while a previous owner is running it.
+    ClaimIsRespected,
 }
 
 #[cfg(not(outpost_simulation))]

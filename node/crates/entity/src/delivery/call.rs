@@ -81,6 +81,8 @@ pub struct Call<Req = (), Res = (), const METHOD: u32 = 0> {
 pub struct CallOptions {
     /// Path of the sender's method that receives the outcome.
     pub reply_to: Option<&'static str>,
+    /// The identity of the entity that awaits the reply.
+    pub sender_identity: Option<u64>,
     pub start: Option<Moment>,
     /// A relative deadline is counted from the start.
     pub deadline: Option<Moment>,
@@ -328,7 +330,8 @@ pub(super) fn result(status: &Status) -> Result<(), DeliveryError> {
     if status.code() == Code::Ok || status.metadata().as_ref().contains_key(COMMITTED) {
         return Ok(());
     }
-    // Calls to a deleted prefix are dropped, so that they neither recreate the entity nor become dead letters.
+    // Calls to a deleted prefix and replies to a deleted entity are dropped, so that they neither recreate the entity
+    // nor become dead letters.
     if status.metadata().get(REASON).is_some_and(|reason| reason == headers::ENTITY_DELETED) {
         return Ok(());
     }

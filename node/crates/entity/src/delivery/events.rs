@@ -3,6 +3,7 @@
 //! Delivers the events and one-way calls committed by the entities of a single shard.
 
 mod batch;
+mod claims;
 mod deadlines;
 mod ending;
 mod lanes;
@@ -54,6 +55,7 @@ use tonic::Status;
 
 use super::{call::Call, routes::OutboxRoutes};
 use batch::DeliveryBatch;
+use claims::KnownClaims;
 use deadlines::DeadlineWatch;
 use lanes::{BucketCursor, LanePermit, LaneWork, Lanes, ShardTime};
 use pauses::AwaitedMethods;
@@ -107,6 +109,7 @@ pub(crate) struct Dispatcher {
     changed: Notify,
     /// Like `changed`, but for [`SupervisedSource::wait_for_work`].
     may_have_work: Notify,
+    claims: KnownClaims,
     deadlines: DeadlineWatch,
     awaited: AwaitedMethods,
     slow_keys: SlowKeys,
@@ -157,6 +160,7 @@ impl Dispatcher {
             routes,
             changed: Notify::new(),
             may_have_work: Notify::new(),
+            claims: KnownClaims::default(),
             deadlines: DeadlineWatch::default(),
             awaited: AwaitedMethods::default(),
             slow_keys: SlowKeys::default(),
@@ -225,7 +229,12 @@ impl Dispatcher {
             self.lanes.lock().distrust_history();
         }
         let below = self.lanes.lock().summary_limit();
-        let buckets = self.rows.node.scan_buckets(self.module(), self.engine.context.range(), below).await?;
+        let mut buckets = Vec::new();
+        if self.rows.node.has_entries(self.module()).await? {
+            // Claims come first, so that a call that ends in the meantime is either followed or counted as a reply.
+            self.refresh_claims().await?;
+            buckets = self.rows.node.database.scan_buckets(self.module(), self.engine.context.range(), below).await?;
+        }
         self.update(|lanes, now| lanes.apply_summary(&buckets, now, self.engine.now()));
         if !buckets.is_empty() {
             self.deadlines.add(Timestamp::MIN);
@@ -246,6 +255,14 @@ impl Dispatcher {
             "outbox backlog is full: `{shard}` has {limit} pending calls to `{receiver}` (`delivery.max_backlog`); \
              run `outpost delivery list` for details"
         )))
+    }
+
+    /// Records that an attempt was cut short by something other than its method or its timeout.
+    fn record_interruption(&self, entry: &OutboxEntry, cause: &str) {
+        let module = self.engine.context.module();
+        let key = Key::new(&entry.key);
+        tracing::warn!(%module, method = entry.id.method, ?key, cause, "delivery attempt was interrupted");
+        self.lanes.lock().count_interruption(&entry.id);
     }
 
     /// Converts an entity's outgoing calls into outbox entries, which are committed together with the entity's state
@@ -271,6 +288,7 @@ impl Dispatcher {
                 nonce: rand::random(),
                 method,
                 reply_to: options.reply_to.unwrap_or_default().to_owned(),
+                sender_identity: options.sender_identity,
             };
             staged.entries.push(Arc::new(OutboxEntry {
                 id,
@@ -307,12 +325,10 @@ impl Dispatcher {
             let work = self.lanes.lock().begin(now);
             if let Some((permit, work)) = work {
                 let dispatcher = Arc::clone(self);
-                let work = match work {
+                self.engine.spawn(match work {
                     LaneWork::Read(cursor) => PageRead { dispatcher, permit, cursor, page: None }.run().boxed(),
                     LaneWork::Batch(entries) => DeliveryBatch::new(dispatcher, permit, entries).run().boxed(),
-                };
-                // Spawn inside the gate, so that a move waits for the results to be persisted.
-                drop(context.tasks.finish_inside("delivery", work));
+                });
                 continue;
             }
             let next = self.lanes.lock().next();
@@ -353,9 +369,9 @@ impl Dispatcher {
 impl SupervisedSource for Dispatcher {
     async fn deliver(self: Arc<Self>) {
         if self.routes.has_own_tables() {
-            tokio::join!(self.dispatch(), self.watch_own_tables(), self.watch_pauses());
+            tokio::join!(self.dispatch(), self.watch_own_tables(), self.watch_pauses(), self.watch_claims());
         } else {
-            tokio::join!(self.dispatch(), self.enforce_deadlines(), self.watch_pauses());
+            tokio::join!(self.dispatch(), self.enforce_deadlines(), self.watch_pauses(), self.watch_claims());
         }
     }
 
@@ -447,7 +463,7 @@ struct PageRead {
 impl PageRead {
     async fn run(mut self) {
         let revision = self.dispatcher.revision();
-        // A move waits for this task, and may be happening precisely because the store is not responding.
+        // A stopping node waits for this task, and the store may not be responding.
         let result = tokio::select! {
             result = self.read() => result,
             () = self.dispatcher.engine.context.draining() => return,
@@ -474,7 +490,10 @@ impl PageRead {
             hash: permit.hash,
             after: cursor.after.clone(),
         };
-        dispatcher.rows.node.read_outbox(request).await
+        let check = dispatcher.claim_check();
+        let mut page = dispatcher.rows.node.read_outbox(request).await?;
+        dispatcher.follow_claims(&mut page.entries, &check);
+        Ok(page)
     }
 }
 

@@ -52,6 +52,7 @@ impl Queues for QueueService {
         let mut call = Call::from_parts(method, None, request, trace);
         call.options = CallOptions {
             reply_to: None,
+            sender_identity: None,
             start: not_before_ms.map(|ms| Moment::At(Timestamp(ms))),
             deadline: deadline_ms.map(|ms| Moment::At(Timestamp(ms))),
             is_unordered: true,

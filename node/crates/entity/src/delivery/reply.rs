@@ -23,8 +23,8 @@ const MAX_ERROR_BYTES: usize = 16 << 10;
 /// the entity exactly once (INV-25). If the reply method returns an error, it is rolled back and retried like any other
 /// one-way call.
 ///
-/// Deleting the entity doesn't cancel its calls. If that can happen, check [`Entity::exists`](crate::Entity::exists)
-/// first, because a change would create the entity again.
+/// A reply belongs to the entity that sent the call, not to its key. Deleting the entity doesn't cancel its calls, but
+/// their replies are dropped, even if the key has been used again.
 ///
 /// # Examples
 ///

@@ -30,6 +30,7 @@ use outpost_module::{
     delivery::attempt::{DeliveryEngine, MAX_CALL_GRACE, MOVING_MESSAGE},
     queue_options::{CallLimits, QueueOptions},
 };
+use outpost_placement::Assignment;
 use outpost_proto::{cluster::v1::AcquireResponse, shard::Key};
 use parking_lot::Mutex;
 use tokio::{
@@ -156,6 +157,17 @@ impl Throttle {
     }
 }
 
+/// Completes shortly after the module has started to move, or has failed over. A node that stops without a successor
+/// keeps its permits.
+async fn moved(context: &Context) {
+    context.draining().await;
+    let me = context.ownership.proposer().expect("the module only runs on a node").me;
+    let stays_here = |assignment: &Assignment| assignment.movement().is_none() && assignment.names(&me.node);
+    let mut states = context.ownership.states();
+    let _ = states.wait_for(|state| !state.assignments.get(context.module()).is_some_and(stays_here)).await;
+    sleep(MAX_CALL_GRACE).await;
+}
+
 fn wait_update(delay: Duration) -> AcquireResponse {
     AcquireResponse { is_granted: false, wait_ms: delay.as_millis() as u64 }
 }
@@ -218,8 +230,11 @@ impl Ticket {
                 }
             },
             TicketState::Granted(_slots) => {
-                let moved = context.draining().then(|()| sleep(MAX_CALL_GRACE));
-                if timeout(self.max_hold, moved).await.is_ok() { MOVING_MESSAGE } else { "the permit has expired" }
+                if timeout(self.max_hold, moved(context)).await.is_ok() {
+                    MOVING_MESSAGE
+                } else {
+                    "the permit has expired"
+                }
             }
             TicketState::Ended => return None,
         };

@@ -463,7 +463,9 @@ pub(crate) fn encode(
     pending.is_reset |= !entity.exists;
     let old = entity.stored_metadata();
     let has_entry_lists = model.is_some_and(|model| pending.last_positions.keys().any(|name| model.is_indexed(name)));
-    let mut new = EntityMetadata { is_listed: entity.exists, values, has_entry_lists, ..EntityMetadata::default() };
+    let identity = old.identity.filter(|_| entity.exists);
+    let mut new =
+        EntityMetadata { is_listed: entity.exists, values, has_entry_lists, identity, ..EntityMetadata::default() };
     let collections = new.apply_rows(old, pending);
     let reminders = entity.reminders();
     let mut row = None;

@@ -42,7 +42,7 @@ use outpost_proto::{
     cluster::v1::entity_chain,
     shard::{AsKey, Key},
 };
-use outpost_store::entry::{EntryId, EntryUpdate, OutboxReport};
+use outpost_store::entry::{EntryId, EntryUpdate, OutboxReport, REPLY_LANE};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::{sync::RwLockReadGuard, time::timeout};
@@ -352,6 +352,11 @@ impl EntityTurn<'_> {
             entity.set_idempotency_key(firing.to_owned());
             self.origin = Some(Box::new(IdempotentCall::Reminder(firing.to_owned())));
         } else if let Some(entry) = self.visit.entry(metadata) {
+            if entry.receiver == REPLY_LANE && entry.sender_identity != entity.stored_metadata().identity {
+                let module = entities.context.module();
+                tracing::warn!(%module, method = entry.method, key = ?cell.key, "dropped a reply to a deleted entity");
+                return Err(CallError::SenderDeleted);
+            }
             entity.set_idempotency_key(entry.idempotency_key());
             self.origin = Some(Box::new(IdempotentCall::Outbox(entry)));
         }

@@ -6,9 +6,8 @@
 //! Attempts that never reach the method are not counted, so that a canary or a rolling restart can't exhaust the
 //! retries of healthy deliveries.
 
-use std::{sync::Arc, time::Duration};
+use std::{future::pending, sync::Arc, time::Duration};
 
-use futures_util::FutureExt as _;
 use outpost_call::context::{error_marks::requested_delay, idempotency::ATTEMPT_SEPARATOR};
 use outpost_core::{config::Settings, util::Backoff};
 use outpost_proto::{
@@ -22,10 +21,13 @@ use tokio::{
 };
 use tonic::Status;
 
-use super::attempts::{self, DeliveryOutcome, Failure, RetryPolicy};
+use super::{
+    attempts::{self, DeliveryOutcome, Failure, RetryPolicy},
+    running::RunningDeliveries,
+};
 use crate::Context;
 
-/// Maximum time that a move waits for an in-flight call. This is kept short because the shard's callers are blocked in
+/// Maximum time that a move waits for a running reminder. This is kept short because the shard's callers are blocked in
 /// the meantime.
 pub const MAX_CALL_GRACE: Duration = Duration::from_secs(1);
 pub const MOVING_MESSAGE: &str = "the module is moving or stopping";
@@ -36,23 +38,30 @@ pub struct DeliveryPolicy {
     attempts: u32,
     pub timeout: Duration,
     pub max_backlog: u64,
-    /// Time an in-flight attempt is given to finish when its module is moved or stopped.
+    /// Time that a running reminder or cron job is given to finish when its module is moved or stopped.
     pub grace: Duration,
+    pub(super) running: RunningDeliveries,
     /// Locks that ensure deliveries suspected of causing a crash run one at a time, with one lock per delivery kind. If
     /// the process crashes again, this avoids blaming several deliveries at once.
     crash_suspect_locks: [Mutex<()>; DeliveryKind::ALL.len()],
 }
 
 impl DeliveryPolicy {
-    pub fn new(settings: &Settings) -> Self {
+    pub fn new(settings: &Settings, running: RunningDeliveries) -> Self {
         Self {
             attempts: settings.delivery.max_attempts.max(1),
             timeout: settings.delivery.timeout.get(),
             max_backlog: settings.delivery.max_backlog,
             // Leave the other half of the seal timeout for persisting the result.
             grace: settings.cluster.seal_timeout.get() / 2,
+            running,
             crash_suspect_locks: Default::default(),
         }
+    }
+
+    /// Returns `true` if a delivery that may have caused crashes is running, which makes the other suspects wait.
+    pub(super) fn is_running_crash_suspect(&self) -> bool {
+        self.crash_suspect_locks.iter().any(|lock| lock.try_lock().is_err())
     }
 }
 
@@ -191,9 +200,8 @@ impl DeliveryEngine {
     ) -> Result<(), DeliveryError> {
         delivery.admit().await?;
         let mut _guard = None;
-        // A delivery that was running during an earlier crash is a suspect, and suspects run one at a time. If the
-        // module starts draining while we wait, the check below postpones the attempt.
-        if earlier.crashes > 0 {
+        // If the module starts draining while we wait, the check below postpones the attempt.
+        if attempts::is_crash_suspect(earlier) {
             tokio::select! {
                 guard = self.policy.crash_suspect_locks[details.kind as usize].lock() => _guard = Some(guard),
                 () = self.context.draining() => {}
@@ -211,18 +219,26 @@ impl DeliveryEngine {
         if limit.is_zero() && details.overrides.deadline.is_some() {
             return Err(DeliveryError::Postponed("the call's deadline has passed".to_owned()));
         }
-        let grace = match details.kind {
-            DeliveryKind::Job => self.policy.grace,
-            DeliveryKind::Call | DeliveryKind::Reminder => self.policy.grace.min(MAX_CALL_GRACE),
-        };
         tokio::select! {
             // Poll the call first, so that a result that is already available wins over the end of the grace period.
             biased;
             result = timeout(limit, delivery.run(&call_id, limit)) => result.unwrap_or_else(|_| {
                 Err(DeliveryError::Failed(format!("delivery timed out after {limit:?} (`{setting}`)")))
             }),
-            () = self.context.draining().then(|()| sleep(grace)) => Err(DeliveryError::Postponed(MOVING_MESSAGE.to_owned())),
+            () = self.grace_expired(details.kind) => Err(DeliveryError::Postponed(MOVING_MESSAGE.to_owned())),
         }
+    }
+
+    /// Completes when an attempt has to make way for a move or a stop.
+    async fn grace_expired(&self, kind: DeliveryKind) {
+        let grace = match kind {
+            // A call doesn't run on the instance that sends it, so it can continue without it (INV-32).
+            DeliveryKind::Call => return pending().await,
+            DeliveryKind::Reminder => self.policy.grace.min(MAX_CALL_GRACE),
+            DeliveryKind::Job => self.policy.grace,
+        };
+        self.context.draining().await;
+        sleep(grace).await;
     }
 
     /// Returns the timeout for an attempt that starts now, and the name of the setting that determines it.

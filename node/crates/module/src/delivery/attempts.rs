@@ -9,7 +9,7 @@ use outpost_core::util::Backoff;
 use outpost_proto::{delivery::Attempts, id::Timestamp};
 
 /// A delivery is dead-lettered once this many of its attempts have ended in a crash.
-const MAX_CRASHES: u32 = 2;
+const MAX_CRASHES: u32 = 3;
 /// Maximum length of a stored error message, in bytes.
 const MAX_ERROR_LEN: usize = 300;
 /// How long a method can keep deferring a delivery before its deferrals count as failed attempts.
@@ -50,9 +50,16 @@ pub(super) fn count_crash(attempts: &mut Attempts) {
     attempts.crashes += u32::from(std::mem::take(&mut attempts.is_running));
     if attempts.crashes >= MAX_CRASHES {
         attempts.is_dead_letter = true;
-        "delivery was interrupted by two crashes or forced cancellations, and may have caused them"
+        "delivery was interrupted by three crashes or forced cancellations, and may have caused them"
             .clone_into(&mut attempts.error);
     }
+}
+
+/// Returns `true` if one more crash would dead-letter the delivery, so that it must not run alongside others like it.
+///
+/// Isolating it any sooner would serialize all the long jobs that happened to be running during a crash.
+pub(super) fn is_crash_suspect(attempts: &Attempts) -> bool {
+    attempts.crashes + 1 >= MAX_CRASHES
 }
 
 /// Records the loss of the receiving node as a crash.
@@ -107,6 +114,11 @@ pub(super) fn failed(
         deferred_since_ms,
         ..failing
     })
+}
+
+/// Returns `true` if an attempt has failed or was deferred, and the delivery is waiting for another one.
+pub fn awaits_retry(attempts: &Attempts) -> bool {
+    attempts.count > 0 || attempts.deferred_since_ms.is_some()
 }
 
 /// Returns `true` if the delivery is only waiting because its method has asked for that, and has never failed.
@@ -176,13 +188,12 @@ mod tests {
     }
 
     #[test]
-    fn second_crash_dead_letters_the_delivery() {
+    fn second_crash_isolates_the_delivery_and_third_dead_letters_it() {
         let mut attempts = Attempts::default();
-        for expected in [false, true] {
-            count_crash(&mut attempts);
+        for expected in [(false, false), (true, false), (true, true)] {
             attempts = running(&attempts);
             count_crash(&mut attempts);
-            assert_eq!(attempts.is_dead_letter, expected);
+            assert_eq!((is_crash_suspect(&attempts), attempts.is_dead_letter), expected);
         }
     }
 }

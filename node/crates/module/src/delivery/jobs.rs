@@ -101,8 +101,8 @@ impl Context {
     /// should be idempotent. After `delivery.max_attempts` failed attempts, the job skips to its next occurrence.
     ///
     /// If the module is moved, a run in progress is cancelled and restarted on the new host. If the same run is
-    /// interrupted by two crashes, it is dead-lettered, and the job is suspended until an operator retries or discards
-    /// it.
+    /// interrupted by three crashes, it is dead-lettered, and the job is suspended until an operator retries or
+    /// discards it.
     ///
     /// # Examples
     ///
@@ -182,7 +182,7 @@ impl CronJob {
             // A run that still has a runner was interrupted, or is in progress elsewhere. In the latter case,
             // `wait_until_due` holds it back.
             Some(now)
-        } else if record.attempts.count > 0 {
+        } else if attempts::awaits_retry(&record.attempts) {
             Some(now.saturating_add(attempts::time_to_retry(&record.attempts, now)))
         } else {
             self.cron.next_after(record.done_until)

@@ -118,6 +118,9 @@ impl DeliveryEngine {
         if let Some(paused) = methods.find(|calls| calls.pending > 0 && self.context.is_paused(&calls.method)) {
             return format!("`{}` is paused", paused.method.trim_start_matches('/'));
         }
+        if self.policy.is_running_crash_suspect() {
+            return "deliveries that were interrupted by several crashes are retried one at a time".to_owned();
+        }
         // Methods wait separately, so the most recent error may have nothing to do with the oldest call.
         let oldest = backlog.methods.iter().max_by_key(|calls| (calls.lag_ms, calls.pending));
         if let Some(oldest) = oldest

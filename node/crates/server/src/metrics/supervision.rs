@@ -108,7 +108,17 @@ fn write_methods(page: &mut MetricsEncoder<'_>, modules: &[SupervisedModule]) ->
         "deliveries_calls",
         "Number of unfinished events, one-way calls, replies and enqueued calls, by receiving method and state.",
     );
-    page.gauge(descriptor, samples)
+    page.gauge(descriptor, samples)?;
+
+    let descriptor = MetricDescriptor(
+        "deliveries_interrupted",
+        "Total number of attempts that were cut short by a move, a stop or a crash, by receiving method.",
+    );
+    let mut samples = Vec::new();
+    for (module, calls) in &methods {
+        samples.push(([("module", *module), ("method", calls.method.trim_start_matches('/'))], calls.interrupted));
+    }
+    page.counter(descriptor, samples)
 }
 
 pub(super) fn write_pauses(page: &mut MetricsEncoder<'_>, state: &State) -> fmt::Result {

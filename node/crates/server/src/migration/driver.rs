@@ -69,7 +69,7 @@ use tokio_util::task::TaskTracker;
 
 use super::transfer::{MoveOffers, ReleaseRequest};
 use crate::routing::{ClusterView, RouteUpdater};
-use instance::{FactoryRun, Instance, OpenParams, finish_calls};
+use instance::{FactoryRun, Instance, OpenParams, close_streams, finish_calls};
 use program::LocalProgram;
 
 /// Interval at which the migration state machine is polled so that it can handle timeouts.
@@ -661,7 +661,11 @@ impl ModuleDriver {
             StartError::FactoryPanicked { module: module.clone(), message }
         })?;
         let gate = Gate::closed(Arc::clone(&self.deps.lease_end), Arc::clone(&self.sealing));
-        let proposer = Proposer { me: self.deps.me.clone(), propose: Arc::downgrade(&self.propose) };
+        let proposer = Proposer {
+            me: self.deps.me.clone(),
+            propose: Arc::downgrade(&self.propose),
+            silent: self.deps.log.silent(),
+        };
         let ownership = Ownership::new(module, Some(proposer), self.deps.log.state());
         let running = FactoryRun::new(module, &runtime.supervisor, state, gate, ownership);
         let channel = Channel::of_module(Arc::clone(&runtime.declared), Arc::clone(&self.deps.table));

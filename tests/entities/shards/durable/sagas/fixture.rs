@@ -276,6 +276,9 @@ impl KeyedSender for Senders {
     type State = Vec<Record>;
 
     async fn send(&self, sender: &mut Entity<Vec<Record>>, plan: Plan) -> Result<(), Status> {
+        if plan.deletes {
+            sender.delete();
+        }
         if let Some(task) = &plan.task {
             self.outbox.send(sender, replied(LedgerCall::apply(task)))?;
         }

@@ -274,6 +274,33 @@ async fn reply_reaches_only_the_entity_that_sent_the_call() {
 }
 
 #[tokio::test]
+async fn reply_to_a_deleted_entity_is_dropped_even_if_its_key_is_reused() {
+    let engine = Engine::sqlite();
+    let steps = Steps::start(engine.nodes(2), Program::PLAIN).await;
+    let senders: SenderHandle = steps.cluster.handle("n1");
+    let plan = |key: &str, deletes, task| Plan { key: key.to_owned(), deletes, task, ..Plan::default() };
+    for key in ["deleted", "restarted", "replaced", "kept"] {
+        steps.send(key, [replied(ProviderCall::charge(&hanging(task("old"))))]).await;
+    }
+    steps.rig.latch.reached(4).await;
+    senders.send(plan("deleted", true, None)).await.unwrap();
+    senders.send(plan("restarted", true, None)).await.unwrap();
+    senders.send(plan("restarted", false, Some(task("new")))).await.unwrap();
+    senders.send(plan("replaced", true, Some(task("new")))).await.unwrap();
+    senders.send(plan("kept", false, Some(task("new")))).await.unwrap();
+    // The new owners load the entities from the store.
+    steps.spread_senders().await;
+
+    steps.rig.latch.shut(false);
+    steps.cluster.wait_idle().await;
+    assert_eq!(steps.outcomes("deleted").await, [""; 0]);
+    assert_eq!(steps.outcomes("restarted").await, ["new done"]);
+    assert_eq!(steps.outcomes("replaced").await, ["new done"]);
+    assert_eq!(steps.outcomes("kept").await, ["new done", "old done"]);
+    assert_eq!(engine.sql("SELECT count(*) FROM outpost_outbox").await, ["0"]);
+}
+
+#[tokio::test]
 async fn one_trace_follows_a_saga_to_its_last_step() {
     let collector = outpost_tests::collector::Collector::start(tonic::transport::Server::builder()).await;
     let steps = Steps::start(exporting(2, &collector, "parentbased_always_off"), Program::PLAIN).await;

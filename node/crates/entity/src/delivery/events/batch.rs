@@ -6,6 +6,7 @@ use std::{mem, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use outpost_call::host::gate::GateGuard;
 use outpost_core::{
     machine::probes::{self, SafetyRule},
     util::Backoff,
@@ -21,6 +22,7 @@ use tonic::{Code, Status};
 
 use super::{
     Dispatcher,
+    claims::HeldClaim,
     ending::final_report,
     lanes::{LanePermit, StreamStatus, time_to_attempt, time_to_expiry},
 };
@@ -54,12 +56,18 @@ pub(super) struct DeliveryBatch {
     progress: Option<(usize, StreamStatus)>,
     /// The method that blocks the stream because it is paused.
     paused_method: Option<String>,
+    /// Makes a move wait until the results are stored. This is released once the running attempt has a claim.
+    pass: Option<GateGuard>,
+    /// The claim on the batch's last entry. The outcome of the write that stores it may be unknown.
+    claimed: Option<HeldClaim>,
 }
 
 impl DeliveryBatch {
     pub(super) fn new(dispatcher: Arc<Dispatcher>, permit: LanePermit, entries: Vec<Arc<OutboxEntry>>) -> Self {
         let revision = dispatcher.revision();
         Self {
+            pass: Some(dispatcher.engine.context.tasks.gate().part()),
+            claimed: None,
             dispatcher,
             permit,
             entries,
@@ -72,6 +80,13 @@ impl DeliveryBatch {
     }
 
     pub(super) async fn run(mut self) {
+        self.deliver_all().await;
+        if let Some(claimed) = self.claimed.take() {
+            self.dispatcher.release_claim(claimed);
+        }
+    }
+
+    async fn deliver_all(&mut self) {
         let mut delivered = 0;
         let mut status = StreamStatus::Drained;
         for entry in self.entries.clone() {
@@ -105,9 +120,10 @@ impl DeliveryBatch {
         }
     }
 
-    /// Returns `true` if an operator command or a failover may have changed the outbox since the batch was created.
+    /// Returns `true` if an operator command, a failover or a new owner may have changed the outbox since the batch was
+    /// created.
     fn is_stale(&self) -> bool {
-        self.dispatcher.revision() != self.revision
+        self.claimed.is_some() || self.dispatcher.revision() != self.revision
     }
 
     fn needs_permit(&self, entry: &OutboxEntry) -> bool {
@@ -120,13 +136,24 @@ impl DeliveryBatch {
 
     async fn deliver(&mut self, entry: &Arc<OutboxEntry>) -> StreamStatus {
         let dispatcher = Arc::clone(&self.dispatcher);
-        let history = entry.attempts();
+        let mut history = entry.attempts();
         if self.is_expired(entry) {
             return self.end(entry, dispatcher.expiry(entry, &history));
         }
         let mut delivery = EntryDelivery::new(self, entry);
+        if let Some(claim) = history.claim.take() {
+            dispatcher.record_interruption(entry, &format!("node `{}` stopped or crashed", claim.node));
+            // Remove the claim first, so that its holder cannot end the call while it is running again.
+            delivery.batch.report(entry, &history);
+            if delivery.batch.save_reports(Duration::ZERO).await.is_err() {
+                return StreamStatus::Retry(STORE_RETRY_DELAY);
+            }
+        } else if mem::take(&mut history.is_slow) || history.is_running {
+            dispatcher.record_interruption(entry, "its sender's node crashed");
+            delivery.has_flag = true;
+        }
         let outcome = attempt(&dispatcher, &mut delivery, history.clone()).await;
-        let EntryDelivery { is_marked, is_in_doubt, result, last_error, .. } = delivery;
+        let EntryDelivery { has_flag, is_in_doubt, result, last_error, .. } = delivery;
         match outcome {
             DeliveryOutcome::Delivered => self.delivered(entry, &history, result),
             DeliveryOutcome::Postponed(attempts, reason) => {
@@ -138,8 +165,8 @@ impl DeliveryBatch {
                 if self.is_expired(entry) {
                     return self.end(entry, dispatcher.expiry(entry, &Attempts { error: reason, ..attempts }));
                 }
-                // Clear the running flag, or the next attempt would be counted as following a crash.
-                if is_marked {
+                // Clear the flags and the claim, or this attempt would appear to be interrupted.
+                if has_flag || self.claimed.is_some() {
                     self.report(entry, &attempts);
                 }
                 if let Some(method) = paused_method {
@@ -216,11 +243,44 @@ impl DeliveryBatch {
         Ok(())
     }
 
-    /// Writes the pending results to the store, retrying until it succeeds or the instance starts draining.
+    /// Stores a claim on the entry that is being attempted, after which the shard can move without waiting for it.
     ///
-    /// Giving up any earlier would cause the calls to be redelivered indefinitely.
+    /// This method is cancel safe.
+    async fn claim(&mut self, claimed: HeldClaim) -> Result<(), StoreError> {
+        let claim = claimed.report();
+        self.claimed = Some(claimed);
+        let reports = self.reports.iter().cloned().chain([claim]).collect();
+        self.dispatcher.rows.report(reports, Duration::ZERO).await?;
+        self.reports.clear();
+        self.pass = None;
+        Ok(())
+    }
+
     async fn write_reports(&mut self, linger: Duration) -> Result<(), StoreError> {
         let reports: Arc<[OutboxReport]> = mem::take(&mut self.reports).into();
+        match &self.claimed {
+            // Until the claim is known to be stored, the batch holds up the move and writes as the shard's owner.
+            Some(claimed) if self.pass.is_none() => {
+                self.write_claimed(reports.last().expect("there is something to write"), claimed).await
+            }
+            _ => self.write_fenced(reports, linger).await,
+        }
+    }
+
+    /// Writes the result of a claimed attempt, retrying until the node is removed from the cluster.
+    async fn write_claimed(&self, report: &OutboxReport, claimed: &HeldClaim) -> Result<(), StoreError> {
+        while let Err(error) = claimed.replace(&self.dispatcher.rows, report, self.dispatcher.engine.now()).await {
+            if timeout(STORE_RETRY_DELAY, self.dispatcher.evicted(&claimed.claim)).await.is_ok() {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes results as the shard's owner, retrying until that succeeds or the instance starts draining.
+    ///
+    /// Giving up any earlier would cause the calls to be redelivered indefinitely.
+    async fn write_fenced(&self, reports: Arc<[OutboxReport]>, linger: Duration) -> Result<(), StoreError> {
         while let Err(error) = self.dispatcher.rows.report(Arc::clone(&reports), linger).await {
             let text = format!("failed to store the delivery result: {error}");
             self.dispatcher.lanes.lock().failed(&self.permit.lane, None, &text);

@@ -174,9 +174,18 @@ impl Lanes {
 
     /// Records that an entry was ended in the store while it was waiting in its lane.
     pub(super) fn removed(&mut self, id: &EntryId, now: ShardTime) {
-        let receiver = self.receiver(&id.receiver);
-        receiver.change_bucket(&id.receiver, id.hash(), |bucket| bucket.reload(now));
-        receiver.count_delivered(&id.receiver, &id.method);
+        self.reload(id, now);
+        self.receiver(&id.receiver).count_delivered(&id.receiver, &id.method);
+    }
+
+    /// Reads the bucket of an entry from the store again.
+    pub(super) fn reload(&mut self, id: &EntryId, now: ShardTime) {
+        self.receiver(&id.receiver).change_bucket(&id.receiver, id.hash(), |bucket| bucket.reload(now));
+    }
+
+    /// Schedules a scan for replies to the keys with the given hash.
+    pub(super) fn look_for_replies(&mut self, hash: u16, now: ShardTime) {
+        self.receiver(REPLY_LANE).change_bucket(REPLY_LANE, hash, |bucket| bucket.scan_at(now, None));
     }
 
     /// Discards all buffered entries and schedules a rescan, in case the stored entries have been modified.
@@ -284,7 +293,7 @@ impl Lanes {
         time: Timestamp,
     ) {
         if page.as_ref().is_some_and(|page| page.has_replies) {
-            self.receiver(REPLY_LANE).change_bucket(REPLY_LANE, permit.hash, |bucket| bucket.scan_at(now, None));
+            self.look_for_replies(permit.hash, now);
         }
         self.receiver(&permit.lane).change_lane(&permit.lane, |lane| {
             lane.finish(permit, |bucket| match page {
@@ -322,6 +331,15 @@ impl Lanes {
     /// Records the start or the end of an attempt.
     pub(super) fn set_running(&mut self, id: &EntryId, is_running: bool) {
         self.receiver(&id.receiver).count_running(&id.method, is_running);
+    }
+
+    /// Stops counting a running call as overdue. `next` is the time at which the next call of its batch was due.
+    pub(super) fn exempt_from_lag(&mut self, id: &EntryId, next: Option<Timestamp>) {
+        self.receiver(&id.receiver).change_bucket(&id.receiver, id.hash(), |bucket| bucket.set_lagging(id, next));
+    }
+
+    pub(super) fn count_interruption(&mut self, id: &EntryId) {
+        self.receiver(&id.receiver).count_interruption(&id.method);
     }
 
     /// Records the latest error in a lane, to be shown in status output.

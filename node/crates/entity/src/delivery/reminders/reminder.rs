@@ -33,7 +33,7 @@ pub(crate) const EXPIRY: &str = "outpost.expiry";
 /// with exponential backoff.
 ///
 /// After `delivery.max_attempts` failed attempts, a periodic reminder skips to its next occurrence and a one-shot
-/// reminder is dead-lettered. Any reminder that is interrupted by two crashes is also dead-lettered. Use
+/// reminder is dead-lettered. Any reminder that is interrupted by three crashes is also dead-lettered. Use
 /// `outpost delivery` to list, retry or discard dead letters.
 ///
 /// # Examples

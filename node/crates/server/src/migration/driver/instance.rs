@@ -94,7 +94,13 @@ impl Instance {
         // Calls to a stateless module can finish here while the target is already serving, so a rebalancing move can
         // wait for them indefinitely without delaying other callers.
         let call_timeout = if self.is_rebalancing { Duration::MAX } else { limit };
-        finish_calls(module, &self.running.gate, call_timeout, grace).await;
+        let gate = &self.running.gate;
+        close_streams(gate, call_timeout.min(grace)).await;
+        // Delivery attempts have their own timeouts, and cancelling them would only repeat their work (INV-32).
+        if gate.may_respond().is_ok() {
+            gate.attempts_drained().await;
+        }
+        finish_calls(module, gate, call_timeout.saturating_sub(started_at.elapsed())).await;
         let left = self.running.stop(limit.saturating_sub(started_at.elapsed()).max(MIN_TASK_GRACE_PERIOD)).await;
         let elapsed_ms = started_at.elapsed().as_millis() as u64;
         if left > 0 {
@@ -114,15 +120,16 @@ fn services(running: &FactoryRun, built: Vec<BuiltService>) -> InstanceServices 
     services
 }
 
-/// Waits for in-flight calls to finish after the admission gate has been closed.
-///
-/// Streams are closed after `grace`, and all remaining calls are cancelled after `limit`.
-pub(super) async fn finish_calls(module: &ModuleName, gate: &Gate, limit: Duration, grace: Duration) {
-    let started_at = Instant::now();
-    if timeout(limit.min(grace), gate.streams_drained()).await.is_err() {
+/// Waits up to `grace` for streaming responses to end, and then closes them.
+pub(super) async fn close_streams(gate: &Gate, grace: Duration) {
+    if timeout(grace, gate.streams_drained()).await.is_err() {
         gate.cancel(Cancel::Streams);
     }
-    if timeout(limit.saturating_sub(started_at.elapsed()), gate.drained()).await.is_err() {
+}
+
+/// Waits up to `limit` for in-flight calls to finish after the admission gate has been closed, and then cancels them.
+pub(super) async fn finish_calls(module: &ModuleName, gate: &Gate, limit: Duration) {
+    if timeout(limit, gate.drained()).await.is_err() {
         let calls = gate.inside();
         tracing::warn!(%module, calls, "cancelled in-flight calls that did not finish before the module stopped");
         gate.cancel(Cancel::All);

@@ -32,7 +32,7 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{FactoryRun, ModuleDriver, finish_calls};
+use super::{FactoryRun, ModuleDriver, close_streams, finish_calls};
 
 /// Delay before repeating a request for a new epoch.
 const EPOCH_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -205,7 +205,8 @@ impl ModuleDriver {
         let permit = self.activation_permit(instance);
         async move {
             // Callers are already blocked, so streams are closed without a grace period.
-            let calls = finish_calls(&module, &gate, seal_timeout, Duration::ZERO);
+            close_streams(&gate, Duration::ZERO).await;
+            let calls = finish_calls(&module, &gate, seal_timeout);
             tokio::join!(calls, tasks.wait_for_supervised(seal_timeout));
             tasks.interrupt();
             tasks.stop(seal_timeout).await;

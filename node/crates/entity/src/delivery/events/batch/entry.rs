@@ -20,18 +20,18 @@ use outpost_proto::{
     keys::metadata as keys,
     shard::Key,
 };
-use outpost_store::entry::{EntryId, OutboxEntry};
+use outpost_store::entry::{EntryId, EntryUpdate, OutboxEntry, OutboxReport};
 use prost::Message as _;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use tonic::{
     Code, Status,
     metadata::{MetadataMap, MetadataValue},
 };
 
-use super::DeliveryBatch;
+use super::{DeliveryBatch, LINGER};
 use crate::delivery::{
     call::{self, AttemptResponse, SavedCall},
-    events::{Dispatcher, lanes::time_to_expiry, permit::LimitPermit},
+    events::{Dispatcher, lanes::time_to_expiry, permit::LimitPermit, stalls::SlowAttempt},
     reply::{Outcome, check_response_size},
 };
 
@@ -45,6 +45,8 @@ const PROBATION: Duration = Duration::from_secs(10);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Time after which an attempt counts as slow.
 const SLOW: Duration = Duration::from_secs(1);
+/// Time for which a draining instance waits for an attempt before it claims the entry. Most attempts end sooner.
+const CLAIM_DELAY: Duration = Duration::from_millis(50);
 
 /// The result of an attempt that ends its call.
 pub(super) enum CallResult {
@@ -61,8 +63,12 @@ pub(super) struct EntryDelivery<'a> {
     pub(super) entry: &'a OutboxEntry,
     queue: Option<Arc<QueueOptions>>,
     permit: Option<LimitPermit>,
+    /// The history of the running attempt.
+    running: Attempts,
     /// Whether the entry might already be marked as running in the store.
-    pub(super) is_marked: bool,
+    is_marked: bool,
+    /// Whether the stored history might have any flag that indicates an unfinished attempt.
+    pub(super) has_flag: bool,
     /// Whether the last attempt was sent, and has not received a response.
     pub(super) is_in_doubt: bool,
     /// The result of the attempt that ended the call.
@@ -78,7 +84,9 @@ impl<'a> EntryDelivery<'a> {
             batch,
             entry,
             permit: None,
+            running: Attempts::default(),
             is_marked: false,
+            has_flag: false,
             is_in_doubt: false,
             result: CallResult::Taken(None),
             last_error: None,
@@ -170,24 +178,55 @@ impl<'a> EntryDelivery<'a> {
         }
     }
 
-    /// Completes if the attempt has to be cancelled because it has lost its permit.
-    ///
-    /// Until then, this makes room in the lane if the attempt is stuck behind other calls to its key.
-    async fn supervise(&mut self, permit: Option<&mut LimitPermit>) -> DeliveryError {
-        let lost = async {
-            let Some(permit) = permit else { return pending().await };
-            DeliveryError::Postponed(format!("lost the permit from `{QUEUES_MODULE}`: {}", permit.lost().await))
-        };
-        let mut lost = pin!(lost);
-        if let Ok(error) = timeout(SLOW, &mut lost).await {
-            return error;
-        }
+    /// Keeps an attempt going when its instance drains. Completes with the reason if the attempt has to be cancelled.
+    async fn supervise(&mut self, limit: Duration) -> String {
         let dispatcher = Arc::clone(&self.batch.dispatcher);
-        let slow = self.receiver_key().map(|key| dispatcher.slow_keys.add(&self.entry.id.receiver, key));
-        if slow.as_ref().is_some_and(|slow| slow.is_piled_up) {
+        let context = &dispatcher.engine.context;
+        let started_at = Instant::now();
+        let mut _slow = None;
+        if timeout(SLOW, context.draining()).await.is_err() {
+            _slow = self.note_slow(&dispatcher);
+            self.flag_as_slow().boxed().await;
+            context.draining().await;
+        }
+        sleep(CLAIM_DELAY).await;
+        let claimed = dispatcher.claim(&self.entry.id, self.earlier(), limit.saturating_sub(started_at.elapsed()));
+        if let Err(error) = self.batch.claim(claimed.clone()).boxed().await {
+            return format!("failed to store the claim on a running attempt: {error}");
+        }
+        dispatcher.claim_lost(&claimed).boxed().await.to_owned()
+    }
+
+    /// Returns the history without the running attempt, so that the call isn't blamed if the node is killed.
+    fn earlier(&self) -> Attempts {
+        Attempts { count: self.running.count - 1, is_running: false, ..self.running.clone() }
+    }
+
+    /// Leaves a trace of the attempt in the store, so that the next owner can report it if this node crashes.
+    async fn flag_as_slow(&mut self) {
+        if self.is_marked {
+            return;
+        }
+        self.has_flag = true;
+        let update = EntryUpdate::Attempts(Attempts { is_slow: true, ..self.earlier() });
+        let report = OutboxReport { id: self.entry.id.clone(), update };
+        // Only a statistic depends on this write.
+        let _ = self.batch.dispatcher.rows.report(Arc::new([report]), LINGER).await;
+    }
+
+    /// Records that the attempt is slow, and makes room in the lane if it is stuck behind other calls to its key.
+    fn note_slow<'d>(&mut self, dispatcher: &'d Dispatcher) -> Option<SlowAttempt<'d>> {
+        let id = &self.entry.id;
+        // A call that keeps timing out, or that cannot reach its receiver, is overdue even while it is being retried.
+        if self.running.error.is_empty() && !self.batch.permit.has_failed {
+            let next = self.batch.entries.iter().find(|next| next.id.number > id.number);
+            dispatcher.lanes.lock().exempt_from_lag(id, next.map(|next| next.due_at()));
+        }
+        let slow = dispatcher.slow_keys.add(&id.receiver, self.receiver_key()?);
+        if slow.is_piled_up {
             dispatcher.update(|lanes, _| lanes.stalled(&mut self.batch.permit));
         }
-        lost.await
+        Some(slow)
     }
 
     /// Interprets a response. Returns `Ok` if it ends the call.
@@ -217,6 +256,19 @@ impl<'a> EntryDelivery<'a> {
         }
         Ok(())
     }
+}
+
+/// Completes with the reason if an attempt has to be cancelled because it has lost its permit.
+async fn permit_lost(permit: Option<&mut LimitPermit>) -> String {
+    let Some(permit) = permit else { return pending().await };
+    format!("lost the permit from `{QUEUES_MODULE}`: {}", permit.lost().await)
+}
+
+/// Returns `true` if a response says that the receiver has moved, stopped or crashed in the middle of the attempt.
+fn is_interruption(status: &Status) -> bool {
+    let metadata = status.metadata();
+    metadata.contains_key(keys::LOST_HOST)
+        || metadata.get(keys::REASON).is_some_and(|reason| reason == headers::MODULE_MOVED)
 }
 
 /// Returns the outcome of a call that has succeeded with the given response.
@@ -291,6 +343,7 @@ impl Deliverable for EntryDelivery<'_> {
     }
 
     async fn start(&mut self, running: &Attempts) -> Result<(), DeliveryError> {
+        self.running = running.clone();
         let (activated, activated_at) = *self.batch.dispatcher.activated.lock();
         let is_on_probation = self.entry.sent_at < activated_at && activated.elapsed() < PROBATION;
         // Skip the write if an earlier attempt already made it, or if this entry is not a crash suspect.
@@ -298,6 +351,7 @@ impl Deliverable for EntryDelivery<'_> {
             return Ok(());
         }
         self.is_marked = true;
+        self.has_flag = true;
         self.batch.report(self.entry, running);
         self.batch.save_reports(Duration::ZERO).await.map_err(|error| DeliveryError::Postponed(error.to_string()))
     }
@@ -330,9 +384,17 @@ impl Deliverable for EntryDelivery<'_> {
         self.is_in_doubt = true;
         let response = tokio::select! {
             biased;
-            response = call.send(&dispatcher.engine.context, &channel, "delivery") => response,
-            error = self.supervise(permit.as_mut()) => return Err(error),
+            response = call.send(&dispatcher.engine.context, &channel, "delivery") => Ok(response),
+            cause = permit_lost(permit.as_mut()) => Err(cause),
+            cause = self.supervise(timeout) => Err(cause),
         };
+        let response = response.map_err(|cause| {
+            dispatcher.record_interruption(entry, &cause);
+            DeliveryError::Postponed(cause)
+        })?;
+        if is_interruption(&response.status) {
+            dispatcher.record_interruption(entry, response.status.message());
+        }
         self.is_in_doubt = false;
         self.interpret(response)
     }

@@ -14,7 +14,7 @@ use outpost_store::{
 const MAX_INBOX_BYTES: usize = 16 << 10;
 /// Delay before retrying a failed page read.
 const READ_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Delay before checking whether a new dead letter still exists.
+/// Delay before checking whether a new dead letter or a claimed entry still exists.
 ///
 /// The receiver's commit for the last attempt may still be in flight, and will delete the entry if it succeeds.
 const RECHECK_DELAY: Duration = Duration::from_secs(30);
@@ -64,8 +64,8 @@ pub(super) struct Bucket {
     inbox: Vec<Arc<OutboxEntry>>,
     /// Time at which the inbox started waiting, which determines its position in the lane's queue.
     since: ShardTime,
-    /// Streams with a batch in flight, mapped to the send time of the first entry in the batch.
-    running: IndexMap<OutboxStreamId, Timestamp>,
+    /// Streams with a batch in flight.
+    running: IndexMap<OutboxStreamId, RunningBatch>,
     /// Streams that have more entries in the store and must be rescanned when their batch completes.
     unfinished: IndexSet<OutboxStreamId>,
     scan: Option<BucketScan>,
@@ -79,6 +79,14 @@ pub(super) struct Bucket {
     pub(super) has_failed: bool,
     /// Sequence numbers of the entries whose commit is still in flight.
     pub(super) unsaved: Vec<i64>,
+}
+
+#[derive(Debug)]
+struct RunningBatch {
+    /// Time at which the first entry was due.
+    due_at: Timestamp,
+    /// Time at which the first entry that counts as lag was due.
+    lagging_since: Option<Timestamp>,
 }
 
 /// State of a paginated scan over the bucket's stored entries.
@@ -151,7 +159,8 @@ impl Bucket {
 
     /// Returns the send time of the oldest entry that is not blocked by a dead letter.
     pub(super) fn oldest(&self) -> Option<Timestamp> {
-        let in_memory = self.inbox.iter().map(|entry| entry.due_at()).chain(self.running.values().copied());
+        let running = self.running.values().filter_map(|batch| batch.lagging_since);
+        let in_memory = self.inbox.iter().map(|entry| entry.due_at()).chain(running);
         in_memory.chain(self.oldest_stored).chain(self.scan.as_ref().and_then(|scan| scan.oldest)).min()
     }
 
@@ -207,17 +216,25 @@ impl Bucket {
     pub(super) fn begin_batch(&mut self, now: ShardTime) -> Option<Vec<Arc<OutboxEntry>>> {
         let first = Arc::clone(self.first_ready()?);
         let entries = self.inbox.extract_if(.., |entry| entry.id.stream == first.id.stream).collect();
-        self.running.insert(first.id.stream.clone(), first.due_at());
+        let due_at = first.due_at();
+        self.running.insert(first.id.stream.clone(), RunningBatch { due_at, lagging_since: Some(due_at) });
         if self.first_ready().is_none() {
             self.since = now;
         }
         Some(entries)
     }
 
+    /// Sets the time from which the lag of a running batch is measured.
+    pub(super) fn set_lagging(&mut self, id: &EntryId, since: Option<Timestamp>) {
+        if let Some(batch) = self.running.get_mut(&id.stream) {
+            batch.lagging_since = since;
+        }
+    }
+
     /// Completes a batch. `last` is the entry that `status` applies to.
     pub(super) fn end_batch(&mut self, last: &EntryId, status: StreamStatus, now: ShardTime) {
         let stream = &last.stream;
-        let oldest = self.running.swap_remove(stream);
+        let oldest = self.running.swap_remove(stream).map(|batch| batch.due_at);
         let is_unfinished = self.unfinished.swap_remove(stream);
         self.has_failed = matches!(status, StreamStatus::Retry(_));
         if status != StreamStatus::Drained {
@@ -280,6 +297,9 @@ impl Bucket {
                 self.defer_to_store(first, now);
             } else if first.is_dead_letter {
                 scan.dead_letters.add(&first.id.method, 1);
+            } else if first.is_claimed {
+                // The bucket is reloaded as soon as the claim ends. Until then, only the calls behind it lag.
+                self.scan_at(now + RECHECK_DELAY, stream.get(1).map(|next| next.due_at()));
             } else if !delay.is_zero() {
                 // Like a delayed call, a deferred one doesn't lag until it is due.
                 let due_at = if attempts::is_deferred(&history) { time.saturating_add(delay) } else { first.due_at() };

@@ -200,6 +200,10 @@ impl Receiver {
         method.running = if is_running { method.running + 1 } else { method.running - 1 };
     }
 
+    pub(super) fn count_interruption(&mut self, method: &str) {
+        self.method(method).interrupted += 1;
+    }
+
     pub(super) fn record_error(&mut self, method: Option<&str>, error: &str) {
         error.clone_into(&mut self.error);
         if let Some(method) = method {
@@ -234,6 +238,10 @@ impl Receiver {
             next = min_option(next, if is_active { Some(now) } else { due });
         }
         for method in methods.values_mut() {
+            // An attempt on a previous owner doesn't hold a permit here.
+            if method.running > 0 {
+                next = Some(now);
+            }
             method.pending = method.pending.max(method.dead_letters);
             method.throttled =
                 method.throttled.min(method.pending.saturating_sub(method.running + method.dead_letters));

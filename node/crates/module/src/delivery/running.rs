@@ -1,0 +1,81 @@
+//! Lets delivery attempts outlive the instance that started them.
+//!
+//! **Invariant (INV-32):** an attempt belongs to its node. When its instance moves, splits, restarts or stops, the node
+//! takes the attempt over, and only cancels it once `node.stop_timeout` has elapsed.
+
+use std::sync::Arc;
+
+use futures_util::{FutureExt as _, future::BoxFuture};
+use tokio::time::{Instant, timeout_at};
+use tokio_util::{
+    sync::{CancellationToken, DropGuard},
+    task::TaskTracker,
+};
+
+use super::attempt::DeliveryEngine;
+
+/// The name of delivery work in logs and in reports of blocked threads.
+const TASK_NAME: &str = "delivery";
+
+/// The delivery work that is in progress on a node. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct RunningDeliveries {
+    tracker: TaskTracker,
+    /// Tasks that a stopping node doesn't wait for.
+    cleanup: TaskTracker,
+    abort: CancellationToken,
+}
+
+impl RunningDeliveries {
+    /// Returns a guard that aborts the work that the node has taken over when it is dropped.
+    pub fn abort_on_drop(&self) -> DropGuard {
+        self.abort.clone().drop_guard()
+    }
+
+    /// Returns the number of tasks, each of which runs one attempt at a time.
+    pub fn count(&self) -> usize {
+        self.tracker.len()
+    }
+
+    /// Waits until `deadline` for the work to finish, and then aborts it. Returns the number of aborted tasks.
+    ///
+    /// All instances must be draining, so that they start no further attempts.
+    pub async fn finish(&self, deadline: Instant) -> usize {
+        self.tracker.close();
+        if timeout_at(deadline, self.tracker.wait()).await.is_ok() {
+            return 0;
+        }
+        let remaining = self.tracker.len();
+        self.abort.cancel();
+        remaining
+    }
+}
+
+impl DeliveryEngine {
+    /// Spawns work that runs inside the instance's gate until the instance starts draining, and on the node after that.
+    ///
+    /// From then on, a move only waits for the work if the work holds a gate guard of its own.
+    pub fn spawn(&self, mut work: BoxFuture<'static, ()>) {
+        let tasks = self.context.tasks.clone();
+        let policy = Arc::clone(&self.policy);
+        let counted = policy.running.tracker.token();
+        let on_instance = async move {
+            let _counted = counted;
+            tokio::select! {
+                biased;
+                () = &mut work => return,
+                () = tasks.draining() => {}
+            }
+            let RunningDeliveries { tracker, abort, .. } = &policy.running;
+            let on_node = async move { tasks.execute(TASK_NAME, tasks.own_context(), work).await };
+            tracker.spawn(abort.clone().run_until_cancelled_owned(on_node));
+        };
+        drop(self.context.tasks.finish_inside(TASK_NAME, on_instance.boxed()));
+    }
+
+    /// Spawns work that outlives the instance, and is only needed for as long as the node is running.
+    pub fn spawn_cleanup(&self, work: BoxFuture<'static, ()>) {
+        let RunningDeliveries { cleanup, abort, .. } = &self.policy.running;
+        cleanup.spawn(abort.clone().run_until_cancelled_owned(work));
+    }
+}
