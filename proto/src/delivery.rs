@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::v1::{Backlog, Delivery, MethodBacklog, change_deliveries_request::Action};
 
+/// The name that stands for all deliveries, including reminders and cron jobs, where a method is paused or resumed.
+pub const ALL_DELIVERIES: &str = "*";
+
 /// The kind of a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeliveryKind {

@@ -97,18 +97,23 @@ pub(crate) struct FilterArgs {
 const PAUSE_EXAMPLES: &str = "\
 Examples:
   outpost delivery pause Mail/OnSold --reason 'the provider is down'
+  outpost delivery pause --all
   outpost delivery pause auctions.v1.Mail/OnSold -o json";
 
 const RESUME_EXAMPLES: &str = "\
 Examples:
   outpost status  # Show which methods are paused
-  outpost delivery resume Mail/OnSold";
+  outpost delivery resume Mail/OnSold
+  outpost delivery resume --all  # After taking over a database";
 
 #[derive(Debug, Args)]
 pub(crate) struct PauseArgs {
     /// Receiving method, as SERVICE/METHOD. The service's package is optional.
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
-    pub(crate) method: String,
+    #[arg(value_parser = NonEmptyStringValueParser::new(), required_unless_present = "all")]
+    pub(crate) method: Option<String>,
+    /// Select all deliveries, including reminders and cron jobs. Methods that were paused by name are not affected.
+    #[arg(long, conflicts_with = "method")]
+    pub(crate) all: bool,
     /// Reason to record in the audit log.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub(crate) reason: String,

@@ -1,6 +1,9 @@
 //! The `delivery pause` and `delivery resume` commands.
 
-use outpost_proto::admin::v1::{PauseMethodRequest, PausedMethod};
+use outpost_proto::{
+    admin::v1::{PauseMethodRequest, PausedMethod},
+    delivery::ALL_DELIVERIES,
+};
 use serde_json::json;
 use tonic::Code;
 
@@ -16,7 +19,7 @@ use crate::{
 pub(super) async fn run(args: &PauseArgs, paused: bool, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.change.node).await?;
     let request = PauseMethodRequest {
-        method: args.method.clone(),
+        method: if args.all { ALL_DELIVERIES.to_owned() } else { args.method.clone().unwrap_or_default() },
         paused,
         author: resolve_author(args.change.author.as_deref()),
         reason: args.reason.clone(),
@@ -32,6 +35,8 @@ pub(super) async fn run(args: &PauseArgs, paused: bool, out: &mut Output) -> Res
     }
     let method = response.method.trim_start_matches('/');
     let text = match (paused, response.changed) {
+        (true, _) if args.all => "paused all deliveries; run `outpost delivery resume --all` to continue".to_owned(),
+        (false, _) if args.all => "resumed all deliveries, except to methods that were paused by name".to_owned(),
         (true, true) => format!("paused deliveries to {method}; run `outpost delivery resume {method}` to continue"),
         (true, false) => format!("{method} is already paused"),
         (false, true) => format!("resumed deliveries to {method}"),
@@ -43,6 +48,12 @@ pub(super) async fn run(args: &PauseArgs, paused: bool, out: &mut Output) -> Res
 /// Returns a line that says who paused a method, when and why.
 pub(crate) fn describe(pause: &PausedMethod) -> String {
     let PausedMethod { method, author, reason, since_ms, .. } = pause;
-    let text = format!("{} was paused by {author} at {}", method.trim_start_matches('/'), time(*since_ms));
-    if reason.is_empty() { text } else { format!("{text}: {reason}") }
+    let since = time(*since_ms);
+    let reason = if reason.is_empty() { String::new() } else { format!(": {reason}") };
+    if method == ALL_DELIVERIES {
+        return format!(
+            "all deliveries were paused by {author} at {since}{reason}; run `outpost delivery resume --all`"
+        );
+    }
+    format!("{} was paused by {author} at {since}{reason}", method.trim_start_matches('/'))
 }

@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use outpost_proto::admin::v1::{MethodBacklog, PausedMethod};
+use outpost_proto::{
+    admin::v1::{MethodBacklog, PausedMethod},
+    delivery::ALL_DELIVERIES,
+};
 use serde::Serialize;
 
 use super::summary::{ModuleBacklog, lag};
@@ -18,6 +21,8 @@ pub(crate) struct MethodQueue {
     /// Names of the modules that hold the pending calls.
     pub(super) senders: BTreeSet<String>,
     pub(super) paused: Option<PausedMethod>,
+    /// Whether the method is held back because all deliveries are paused.
+    pub(super) all_paused: bool,
 }
 
 impl MethodQueue {
@@ -43,6 +48,7 @@ impl MethodQueue {
             waiting: calls.waiting(),
             senders: senders.remove(calls.method.as_str()).unwrap_or_default(),
             paused: paused.iter().find(|pause| pause.method == calls.method).cloned(),
+            all_paused: paused.iter().any(|pause| pause.method == ALL_DELIVERIES),
             calls,
         });
         queues.collect()
@@ -56,7 +62,7 @@ impl MethodQueue {
     pub(super) fn row(&self) -> [String; 8] {
         [
             self.name().to_owned(),
-            if self.paused.is_some() { "paused" } else { "active" }.to_owned(),
+            if self.paused.is_some() || self.all_paused { "paused" } else { "active" }.to_owned(),
             self.waiting.to_string(),
             self.calls.running.to_string(),
             self.calls.throttled.to_string(),

@@ -116,6 +116,12 @@ async fn paused_method_receives_its_events_once_it_is_resumed() {
     wait_for_queue(&cli, "/auctions.v1.Mail/OnSold", "delivered", 1).await;
     let audit = cli.run(&["cluster", "audit"]).await.ok();
     assert_eq!([audit.matches("deliveries-paused").count(), audit.matches("deliveries-resumed").count()], [1, 1]);
+
+    cli.run(&["delivery", "pause", "--all", "--author", "ada"]).await.ok();
+    cli.until(&["status"], "all deliveries were paused by ada").await;
+    let summary = cli.run(&["delivery", "list"]).await.ok();
+    assert!(has_row(&summary, &["auctions.v1.Mail/OnSold", "paused"]), "{summary}");
+    assert!(cli.run(&["delivery", "resume", "--all"]).await.ok().starts_with("resumed all deliveries"));
 }
 
 /// Waits until `field` has the expected value in the summary of a method, and returns that summary.
@@ -167,8 +173,10 @@ async fn pausing_requires_permission_for_the_receiving_module() {
     cli.run(&["status", "--check", "--wait", "1m", "--token-file", token_file]).await.ok();
 
     cli.run(&["delivery", "pause", "Mail/OnSold", "--token-file", token_file]).await.ok();
-    let error = cli.run(&["delivery", "pause", "Billing/OnSold", "--token-file", token_file]).await.failed(1);
-    assert!(error.contains("PERMISSION_DENIED"), "{error}");
+    for others in ["Billing/OnSold", "--all"] {
+        let error = cli.run(&["delivery", "pause", others, "--token-file", token_file]).await.failed(1);
+        assert!(error.contains("PERMISSION_DENIED"), "{error}");
+    }
 }
 
 /// Enqueues a bid for each of two auctions that don't exist yet.

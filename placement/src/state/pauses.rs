@@ -1,9 +1,12 @@
 //! Tracks the methods whose deliveries an operator has paused.
 
-use outpost_proto::id::{ModuleName, Timestamp};
+use outpost_proto::{
+    delivery::ALL_DELIVERIES,
+    id::{ModuleName, Timestamp},
+};
 use serde::{Deserialize, Serialize};
 
-use super::{EventDraft, Proposal, Rejection, State};
+use super::{Command, EventDraft, Proposal, Rejection, State};
 
 /// Maximum number of paused methods. The limit keeps the state small, since it is replicated to every node.
 const MAX_PAUSED_METHODS: usize = 256;
@@ -18,7 +21,29 @@ pub struct Pause {
     pub since: Timestamp,
 }
 
+impl Command {
+    /// Returns the command that pauses all deliveries.
+    #[must_use]
+    pub fn pause_all(reason: &str) -> Self {
+        Self::PauseMethod { module: ModuleName::node(), method: ALL_DELIVERIES.to_owned(), reason: reason.to_owned() }
+    }
+}
+
+/// Describes a change to the deliveries to `method`.
+fn event(kind: &'static str, verb: &str, module: &ModuleName, method: &str) -> EventDraft {
+    if method == ALL_DELIVERIES {
+        return EventDraft::new(kind, format!("{verb} all deliveries"));
+    }
+    EventDraft::new(kind, format!("{verb} deliveries to {}", method.trim_start_matches('/'))).about(module)
+}
+
 impl State {
+    /// Returns `true` if deliveries to a method are paused, either by its path or because all deliveries are.
+    #[must_use]
+    pub fn is_paused(&self, method: &str) -> bool {
+        self.paused_methods.contains_key(method) || self.paused_methods.contains_key(ALL_DELIVERIES)
+    }
+
     /// Pauses a method. If the method is already paused, the original record is kept.
     pub(super) fn pause_method(
         &mut self,
@@ -28,7 +53,7 @@ impl State {
         reason: &str,
     ) -> Result<EventDraft, Rejection> {
         if !self.paused_methods.contains_key(method) {
-            if self.paused_methods.len() >= MAX_PAUSED_METHODS {
+            if self.paused_methods.len() >= MAX_PAUSED_METHODS && method != ALL_DELIVERIES {
                 let problem = format!(
                     "cannot pause more than {MAX_PAUSED_METHODS} methods; run `outpost delivery resume` for another \
                      method first"
@@ -43,22 +68,20 @@ impl State {
             };
             self.paused_methods.insert(method.to_owned(), pause);
         }
-        let text = format!("paused deliveries to {}", method.trim_start_matches('/'));
-        Ok(EventDraft::new("deliveries-paused", text).about(module).because(reason))
+        Ok(event("deliveries-paused", "paused", module, method).because(reason))
     }
 
     /// Resumes a method. This also succeeds if the method is not paused, because two operators may race to resume it.
     pub(super) fn resume_method(&mut self, module: &ModuleName, method: &str, reason: &str) -> EventDraft {
         self.paused_methods.remove(method);
-        let text = format!("resumed deliveries to {}", method.trim_start_matches('/'));
-        EventDraft::new("deliveries-resumed", text).about(module).because(reason)
+        event("deliveries-resumed", "resumed", module, method).because(reason)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Command, scheduler::world::module};
+    use crate::scheduler::world::module;
 
     const SEND: &str = "/shop.v1.Mail/Send";
 

@@ -7,7 +7,7 @@ const dialog = document.querySelector("dialog");
 // Outcome of the most recent action, and the signal of the page view that it belongs to.
 let outcome = {};
 
-const name = (method) => method.replace(/^\//, "");
+const name = (method) => (method === "*" ? "all methods" : method.replace(/^\//, ""));
 const button = (text, target, onclick) => h("button", { onclick, "aria-label": `${text} ${target}` }, text);
 
 function describe(action, method, { count: changed, problems }) {
@@ -60,7 +60,7 @@ function methodTable(methods, view) {
   ];
   const columns = [
     ["Method", (it) => h("a", address(it), name(it.method))],
-    ["State", (it) => (it.paused ? state("paused") : state("running", "active"))],
+    ["State", (it) => (it.paused || it.all_paused ? state("paused") : state("running", "active"))],
     ["Waiting", (it) => whole.format(it.waiting), "number"],
     ["Running", (it) => whole.format(it.running), "number"],
     ["Throttled", (it) => whole.format(it.throttled), "number"],
@@ -100,7 +100,7 @@ export function queuesPage(data, matches, view) {
   const { text, isError } = outcome.signal === view.signal ? outcome : {};
   const methods = data.methods.filter((it) => matches(it.method));
   const pauses = methods.filter((it) => it.paused).map(({ method, paused }) => {
-    return quiet(`${name(method)} was paused by ${paused.author} at `, time(paused.since_ms), paused.reason && `: ${paused.reason}`);
+    return quiet(`${method === "*" ? "All deliveries were" : `${name(method)} was`} paused by ${paused.author} at `, time(paused.since_ms), paused.reason && `: ${paused.reason}`);
   });
   return [
     h("h1", {}, "Queues"),

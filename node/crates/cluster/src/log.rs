@@ -71,6 +71,8 @@ pub(crate) struct Shared {
     pub(crate) leases: Mutex<LeaseTable>,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) silent: watch::Sender<BTreeSet<Incarnation>>,
+    /// Whether the store had no owner when this node opened it, because an operator has released it.
+    is_taken_over: bool,
     /// The head that the last renewal returned.
     pub(crate) head: watch::Sender<Option<LogHead>>,
     /// Notified when the next renewal should not wait for its turn.
@@ -145,6 +147,11 @@ impl Log {
     /// Subscribes to the processes that have not renewed their leases in time, as of this node's last renewal.
     pub fn silent(&self) -> watch::Receiver<BTreeSet<Incarnation>> {
         self.0.silent.subscribe()
+    }
+
+    /// Returns `true` if this node has found a store that an operator has taken from another cluster.
+    pub fn is_taken_over(&self) -> bool {
+        self.0.is_taken_over
     }
 
     /// Returns what this node knows about the leases of the processes in `state`.

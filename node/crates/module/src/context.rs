@@ -185,18 +185,14 @@ impl Context {
     /// This only reads the node's copy of the cluster state, so it is cheap enough to call before every attempt.
     #[doc(hidden)]
     pub fn is_paused(&self, method: &str) -> bool {
-        self.ownership.0.state.borrow().paused_methods.contains_key(method)
+        self.ownership.0.state.borrow().is_paused(method)
     }
 
     /// Completes once at least one of the given methods is not [paused](Context::is_paused).
     #[doc(hidden)]
     pub async fn any_resumed(&self, methods: &BTreeSet<String>) {
         let mut state = self.ownership.0.state.clone();
-        if state
-            .wait_for(|state| methods.iter().any(|method| !state.paused_methods.contains_key(method)))
-            .await
-            .is_err()
-        {
+        if state.wait_for(|state| methods.iter().any(|method| !state.is_paused(method))).await.is_err() {
             // The node is shutting down.
             std::future::pending().await
         }

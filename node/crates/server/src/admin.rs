@@ -901,6 +901,8 @@ impl Admin for AdminService {
         if state.store.abandoned.is_none() && lineage.replaced.len() == lineage.ancestors.len() {
             return Ok(self.unchanged(&state));
         }
+        // The other copy may have made the same deliveries already.
+        self.propose(&operator, author.clone(), Command::pause_all("the database was adopted")).await?;
         self.execute(&operator, author, Command::AdoptStore).await
     }
 

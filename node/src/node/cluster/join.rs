@@ -137,6 +137,7 @@ impl Joiner<'_> {
             _ = leadership.wait_for(|leadership| leadership.outage.is_some()) => {}
         }
         let registrar = self.registrar(&view, build);
+        registrar.pause_taken_over_store().await?;
         let joined_at = registrar.register().await?;
         tasks.spawn(registrar.stay_registered(Arc::clone(&self.info)).boxed());
         Ok(Cluster {

@@ -79,6 +79,26 @@ impl Registrar {
         }
     }
 
+    /// Pauses all deliveries if the store may be a copy of another cluster's, whose work must not run a second time.
+    ///
+    /// This must precede the registration, after which the node can host modules and record the store's new owner.
+    pub(super) async fn pause_taken_over_store(&self) -> Result<(), StartError> {
+        if !self.log.is_taken_over() {
+            return Ok(());
+        }
+        let error = match self.log.propose_own(Command::pause_all("the database was taken over")).await {
+            Ok(Ok(_)) => {
+                tracing::warn!(
+                    "took over the database and paused all deliveries; run `outpost delivery resume --all` to start them"
+                );
+                return Ok(());
+            }
+            Ok(Err(rejection)) => rejection.to_string(),
+            Err(error) => error.to_string(),
+        };
+        Err(StartError::Cluster(format!("failed to pause the deliveries in a database that was taken over: {error}")))
+    }
+
     /// Registers this node again whenever the log lacks it. Never returns.
     ///
     /// That happens if the node was cut off for long enough to be removed, or if the store has lost its registration.

@@ -156,6 +156,7 @@ async fn node_on_a_clone_serves_no_entities_until_the_clone_is_adopted(engine: E
 
     cluster.admin("n2").adopt_store(AdoptStoreRequest::default()).await.unwrap();
     wait_for_readiness(&cluster, "n2", true).await;
+    assert_eq!(cluster.view_at("n2").await.paused_methods[0].method, "*");
     assert_eq!(eventually(&counters, add("ada", 100)).await, 1);
     assert_eq!(engine.sql("SELECT state FROM outpost_entities").await, ["11"]);
 }

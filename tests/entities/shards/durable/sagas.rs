@@ -6,6 +6,7 @@ mod fixture;
 mod handovers;
 mod job_queue;
 mod limits;
+mod pauses;
 mod releases;
 mod replies;
 mod retries;

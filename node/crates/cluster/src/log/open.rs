@@ -138,16 +138,16 @@ impl Log {
     pub async fn open(options: LogOptions) -> Result<Self, OpenError> {
         let deadline = Instant::now() + options.timeout;
         let tables = &options.tables;
-        loop {
+        let is_taken_over = loop {
             let owner = options.retry(deadline, || tables.owner()).await?;
-            let exists = owner.is_some();
+            let is_released = owner.as_ref().map(|owner| owner.name.is_empty());
             options.check_owner(owner.unwrap_or_default())?;
             let identity = options.retry(deadline, || tables.0.identify()).await?;
-            if exists {
-                break;
+            if let Some(is_released) = is_released {
+                break is_released;
             }
             options.retry(deadline, || options.create(identity.clone())).await?;
-        }
+        };
         let (replica, _) = options.retry(deadline, || follow::load(tables)).await?;
 
         // The clock makes generations increase even if the log has forgotten the previous process.
@@ -162,6 +162,7 @@ impl Log {
             leases: Mutex::new(LeaseTable::new(me.clone(), options.lease)),
             leadership: watch::Sender::default(),
             silent: watch::Sender::default(),
+            is_taken_over,
             head: watch::Sender::default(),
             renew_now: Notify::new(),
             peers: PeerConnections::new(options.trust),

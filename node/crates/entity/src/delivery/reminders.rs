@@ -32,7 +32,7 @@ use outpost_module::{
 };
 use outpost_proto::{
     admin::v1::{Backlog, DeliveriesResponse, change_deliveries_request::Action},
-    delivery::DeliveryKind,
+    delivery::{ALL_DELIVERIES, DeliveryKind},
     id::Timestamp,
     shard::Key,
 };
@@ -147,14 +147,18 @@ impl Reminders {
         }
     }
 
-    /// Waits until the next reminder is due. Nothing fires while the node's clock is untrusted.
+    /// Waits until the next reminder is due. Nothing fires while the node's clock is untrusted or deliveries are paused.
     ///
     /// This method is cancel safe.
     async fn next_due(self: Arc<Self>) -> Firing {
-        let clock = &self.engine.context.clock;
+        let context = &self.engine.context;
+        let clock = &context.clock;
         loop {
             let now = clock.until_trusted().await;
             match self.schedule.next() {
+                _ if context.is_paused(ALL_DELIVERIES) => {
+                    context.any_resumed(&[ALL_DELIVERIES.to_owned()].into()).await
+                }
                 None => self.schedule.changed.notified().await,
                 Some(at) if at <= now => {
                     self.rate.wait().await;
@@ -236,7 +240,11 @@ impl DeliverySource for Reminders {
     }
 
     fn backlogs(&self) -> Vec<Backlog> {
-        self.schedule.backlog(self.engine.now()).into_iter().collect()
+        let Some(mut backlog) = self.schedule.backlog(self.engine.now()) else { return Vec::new() };
+        if self.engine.context.is_paused(ALL_DELIVERIES) {
+            backlog.next_attempt_ms = None;
+        }
+        vec![backlog]
     }
 
     fn list(&self, selection: &DeliverySelector, limit: usize) -> DeliveriesResponse {

@@ -33,7 +33,7 @@ use outpost_core::{BoxError, debug_fields};
 use outpost_placement::{Command, Hosting, Job as JobRecord, JobChange, JobStep, State};
 use outpost_proto::{
     admin::v1::{self as admin, Backlog, DeliveriesResponse, change_deliveries_request::Action},
-    delivery::{Attempts, DeliveryKind},
+    delivery::{ALL_DELIVERIES, Attempts, DeliveryKind},
     id::{ModuleName, Timestamp},
     text::with_causes,
 };
@@ -229,7 +229,7 @@ impl CronJob {
             context.tasks.supervisor().set_task_times(self.name, times);
 
             let mut wait = due.map_or(Duration::MAX, |due| due.saturating_duration_since(now));
-            if state.runs_elsewhere(&record, context.module(), &self.proposer.me) {
+            if state.is_paused(ALL_DELIVERIES) || state.runs_elsewhere(&record, context.module(), &self.proposer.me) {
                 wait = Duration::MAX;
             } else if record.runner.as_ref().is_some_and(|runner| *runner != self.proposer.me) {
                 // The runner is no longer a host, but it may not know that yet. Wait out the failover delay, and
@@ -393,6 +393,7 @@ impl DeliverySource for CronJob {
         let Attempts { count, is_dead_letter, failing_since_ms, .. } = record.attempts;
         let due = if self.is_registered.load(Relaxed) { self.next_attempt(&record, now) } else { Some(now) };
         let is_waiting = is_dead_letter || count > 0 || due.is_some_and(|due| due <= now);
+        let is_paused = self.engine.context.is_paused(ALL_DELIVERIES);
         let lag_ms =
             if is_dead_letter { None } else { failing_since_ms.map(|since_ms| now.millis_since(Timestamp(since_ms))) };
         vec![Backlog {
@@ -404,7 +405,7 @@ impl DeliverySource for CronJob {
             delivered: self.delivered.load(Relaxed),
             lag_ms,
             error: record.attempts.error,
-            next_attempt_ms: if is_waiting { due.map(|due| due.millis_since(now)) } else { None },
+            next_attempt_ms: if is_waiting && !is_paused { due.map(|due| due.millis_since(now)) } else { None },
         }]
     }
 

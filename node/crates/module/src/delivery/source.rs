@@ -12,7 +12,7 @@ use outpost_call::{
 };
 use outpost_proto::{
     admin::v1::{Backlog, change_deliveries_request::Action},
-    delivery::DeliveryKind,
+    delivery::{ALL_DELIVERIES, DeliveryKind},
 };
 use tokio::time::sleep;
 
@@ -114,6 +114,9 @@ impl DeliveryEngine {
     }
 
     fn cause_of_delay(&self, backlog: &Backlog) -> String {
+        if self.context.is_paused(ALL_DELIVERIES) {
+            return "all deliveries are paused".to_owned();
+        }
         let mut methods = backlog.methods.iter();
         if let Some(paused) = methods.find(|calls| calls.pending > 0 && self.context.is_paused(&calls.method)) {
             return format!("`{}` is paused", paused.method.trim_start_matches('/'));

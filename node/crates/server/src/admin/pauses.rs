@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use outpost_placement::{Command, State};
 use outpost_proto::{
     admin::v1::{PauseMethodRequest, PauseMethodResponse, PausedMethod},
+    delivery::ALL_DELIVERIES,
     id::ModuleName,
 };
 use outpost_security::Operator;
@@ -28,17 +29,14 @@ impl AdminService {
     ) -> Result<Response<PauseMethodResponse>, AdminError> {
         let PauseMethodRequest { method: name, paused, author, reason } = request;
         let state = self.latest_state().await?;
-        // A paused method can be resumed even if a later release has removed it, so paused methods are searched first.
-        let mut methods = Methods::new();
-        for (method, pause) in &*state.paused_methods {
-            methods.insert(method.clone(), pause.module.clone());
-        }
-        if paused || !methods.keys().any(|method| is_named(method, &name)) {
-            methods.extend(declared_methods(&state, &name));
-        }
-        let method = resolve(&methods, &name)?;
-        let module = methods[&method].clone();
-        operator.may_change(&module)?;
+        let (method, module) = if name == ALL_DELIVERIES {
+            operator.may_change_all()?;
+            (name, ModuleName::node())
+        } else {
+            let (method, module) = find_method(&state, &name, paused)?;
+            operator.may_change(&module)?;
+            (method, module)
+        };
 
         let changed = state.paused_methods.contains_key(&method) != paused;
         let response = PauseMethodResponse { method: method.clone(), changed };
@@ -53,6 +51,21 @@ impl AdminService {
         self.propose(operator, author, command).await?;
         Ok(Response::new(response))
     }
+}
+
+/// Returns the path and the module of the method that an operator wants to pause or resume.
+fn find_method(state: &State, name: &str, pauses: bool) -> Result<(String, ModuleName), AdminError> {
+    // A paused method can be resumed even if a later release has removed it, so paused methods are searched first.
+    let mut methods = Methods::new();
+    for (method, pause) in state.paused_methods.iter().filter(|(method, _)| *method != ALL_DELIVERIES) {
+        methods.insert(method.clone(), pause.module.clone());
+    }
+    if pauses || !methods.keys().any(|method| is_named(method, name)) {
+        methods.extend(declared_methods(state, name));
+    }
+    let method = resolve(&methods, name)?;
+    let module = methods[&method].clone();
+    Ok((method, module))
 }
 
 /// Returns the paused methods, sorted by path.
