@@ -1,4 +1,4 @@
-//! The same service in Rust and in protobuf. It fills in the total of a shopping basket.
+//! Implements a service that totals a shopping basket, once in Rust and once in protobuf.
 
 use outpost::{App, Module};
 use serde::{Deserialize, Serialize};

@@ -175,7 +175,7 @@ impl Comparison {
             };
             if has_option(&old, SUBSCRIBE) && ![SUBSCRIBE, RETIRED, INTERNAL].iter().any(|name| has_option(new, name)) {
                 let problem = format!(
-                    "method is no longer a subscriber, so clients would be able to call it; mark it with {}",
+                    "method has stopped subscribing to its event, so clients would be able to call it; mark it with {}",
                     retirement(new)
                 );
                 self.report(&path, Rule::SubscriberOpened, problem);
@@ -212,7 +212,8 @@ impl Comparison {
             let problem = "method is defined in another way in each version; add a new method and retire this one";
             return self.report(path, Rule::Signature, problem);
         }
-        let (Some(old), Some(new)) = (Signature::of(old), Signature::of(new)) else { return };
+        let Some(old) = Signature::of(old) else { return };
+        let Some(new) = Signature::of(new) else { return };
         for problem in old.breaking_changes(&new) {
             self.report(path, Rule::Signature, problem);
         }

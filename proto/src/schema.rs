@@ -7,7 +7,7 @@
 //! The rows of a collection never preserve unknown fields. They are usually written only once, so optional fields can
 //! be added or removed anywhere in a row.
 //!
-//! The same goes for the arguments and results of a method. There, an enum can also gain a variant, as it can in
+//! The arguments and results of a method follow the same rules. Their enums can also gain a variant, as they can in
 //! protobuf, although the new version must not send it until the old one is gone.
 
 use std::collections::{BTreeMap, BTreeSet};

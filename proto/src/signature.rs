@@ -26,7 +26,7 @@ pub struct Signature {
     pub refusal: Option<TypeSchema>,
 }
 
-/// What is known about a serde type.
+/// The schema of a serde type, along with its Rust names and an example value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TypeSchema {
     /// The structure of the type.

@@ -10,7 +10,7 @@ use outpost_placement::{HostingKind, ReplicaCount};
 
 use super::Module;
 
-/// Where and to whom a module's routes are served.
+/// The host, path prefixes and cross-origin policy of a module's routes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct WebOptions {
     host: String,

@@ -201,7 +201,7 @@ async fn deadlines_and_cancellation_reach_the_method() {
     .await;
 }
 
-/// As for protobuf, the size limit applies when decoding.
+/// The node enforces the size limit when it decodes a message, as it does for protobuf services.
 #[tokio::test]
 async fn difference_message_size_limit_spares_direct_calls() {
     everywhere(async |RustFixture { layout, script, .. }| {

@@ -1,4 +1,4 @@
-//! What an application's subcommands say about its Rust services.
+//! Tests how an application's subcommands describe its Rust services.
 
 use std::process::Command;
 

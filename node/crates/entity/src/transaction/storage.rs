@@ -463,7 +463,7 @@ pub(crate) fn encode(
     pending.is_reset |= !entity.exists;
     let old = entity.stored_metadata();
     let has_entry_lists = model.is_some_and(|model| pending.last_positions.keys().any(|name| model.is_indexed(name)));
-    let identity = old.identity.filter(|_| entity.exists);
+    let identity = if entity.exists { old.identity } else { None };
     let mut new =
         EntityMetadata { is_listed: entity.exists, values, has_entry_lists, identity, ..EntityMetadata::default() };
     let collections = new.apply_rows(old, pending);

@@ -1,4 +1,4 @@
-//! Claims on the attempts that a previous owner of the shard is still running.
+//! Lets a previous owner of the shard claim the attempts that it is still running, and follows those claims.
 //!
 //! ```text
 //! previous owner:  attempt ─▶ drains ─▶ stores a claim ─▶ releases the shard ─ ··· ─▶ stores the result
