@@ -10,7 +10,6 @@ fn main() -> Result<(), Box<dyn Error>> {
         "proto/outpost/cluster/v1/cluster.proto",
         "proto/outpost/cluster/v1/link.proto",
         "proto/outpost/cluster/v1/broadcast.proto",
-        "proto/outpost/cluster/v1/queues.proto",
         "proto/outpost/v1/options.proto",
     ];
     for file in files {
@@ -32,7 +31,6 @@ fn main() -> Result<(), Box<dyn Error>> {
         .bytes(".outpost.cluster.v1.MuxReply")
         .bytes(".outpost.cluster.v1.MuxField")
         .bytes(".outpost.cluster.v1.TopicMessage")
-        .bytes(".outpost.cluster.v1.EnqueueRequest")
         .bytes(".outpost.v1.Reply")
         .message_attribute(".outpost.admin", "#[derive(::serde::Serialize)]")
         .compile_fds(descriptors)?;

@@ -8,6 +8,7 @@ pub(crate) mod dashboard;
 pub(crate) mod delivery;
 pub(crate) mod dev;
 pub(crate) mod entity;
+pub(crate) mod job;
 pub(crate) mod module;
 pub(crate) mod moving;
 pub(crate) mod new;
@@ -21,9 +22,9 @@ use clap::{Parser, Subcommand};
 
 use self::{
     call::CallArgs, cluster::ClusterCommand, context::ContextCommand, dashboard::DashboardArgs,
-    delivery::DeliveryCommand, dev::DevArgs, entity::EntityCommand, module::ModuleCommand, moving::MoveArgs,
-    new::NewArgs, node::NodeCommand, placement::PlacementCommand, secret::SecretCommand, status::StatusArgs,
-    token::TokenCommand,
+    delivery::DeliveryCommand, dev::DevArgs, entity::EntityCommand, job::JobCommand, module::ModuleCommand,
+    moving::MoveArgs, new::NewArgs, node::NodeCommand, placement::PlacementCommand, secret::SecretCommand,
+    status::StatusArgs, token::TokenCommand,
 };
 use crate::exit;
 
@@ -85,7 +86,10 @@ pub(crate) enum Command {
     /// Plan, apply and roll back placement documents.
     #[command(subcommand, after_help = placement::EXAMPLES)]
     Placement(PlacementCommand),
-    /// Manage events, one-way calls, reminders, jobs and dead letters.
+    /// List, inspect, cancel and retry background jobs.
+    #[command(subcommand, after_help = job::EXAMPLES)]
+    Job(JobCommand),
+    /// Manage the backlogs and dead letters of events, one-way calls, reminders and jobs.
     #[command(subcommand, after_help = delivery::EXAMPLES)]
     Delivery(DeliveryCommand),
     /// Inspect, query, delete, export and import the entities of a durable module.
@@ -159,7 +163,9 @@ mod tests {
 
     #[test]
     fn group_without_subcommand_prints_its_help() {
-        for group in ["module", "node", "placement", "delivery", "entity", "cluster", "secret", "token", "context"] {
+        for group in
+            ["module", "node", "placement", "job", "delivery", "entity", "cluster", "secret", "token", "context"]
+        {
             let error = Cli::try_parse_from(["outpost", group]).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand, "{group}");
             assert!(error.to_string().contains(&format!("Usage: outpost {group} <COMMAND>")), "{error}");
@@ -217,6 +223,9 @@ mod tests {
             ("outpost module hosts cart --key -1", true),
             ("outpost module hosts cart --moving", false),
             ("outpost module list --key ada", false),
+            ("outpost job list --state scheduled --method Mail/Send", true),
+            ("outpost job list --state late", false),
+            ("outpost job cancel", false),
             ("outpost delivery list -o json", true),
             ("outpost delivery list --dead-letters", true),
             ("outpost delivery list --name Mail/OnSold --key mug", true),

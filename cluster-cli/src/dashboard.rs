@@ -11,6 +11,7 @@
 mod api;
 mod entities;
 mod indent;
+mod jobs;
 mod pages;
 mod parameters;
 mod queues;
@@ -32,7 +33,7 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
-use outpost_proto::admin::v1::change_deliveries_request::Action;
+use outpost_proto::admin::v1::{change_deliveries_request::Action, change_job_request::Action as JobAction};
 use serde_json::json;
 use subtle::ConstantTimeEq as _;
 use tokio::{net::TcpListener, task::JoinSet};
@@ -45,7 +46,7 @@ type Body = UnsyncBoxBody<Bytes, Infallible>;
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
-const ASSETS: [(&str, &str, &str); 11] = [
+const ASSETS: [(&str, &str, &str); 12] = [
     ("/", "text/html; charset=utf-8", include_str!("dashboard/assets/index.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("dashboard/assets/style.css")),
     ("/app.js", SCRIPT, include_str!("dashboard/assets/app.js")),
@@ -54,6 +55,7 @@ const ASSETS: [(&str, &str, &str); 11] = [
     ("/cluster.js", SCRIPT, include_str!("dashboard/assets/cluster.js")),
     ("/entities.js", SCRIPT, include_str!("dashboard/assets/entities.js")),
     ("/graph.js", SCRIPT, include_str!("dashboard/assets/graph.js")),
+    ("/jobs.js", SCRIPT, include_str!("dashboard/assets/jobs.js")),
     ("/module.js", SCRIPT, include_str!("dashboard/assets/module.js")),
     ("/move.js", SCRIPT, include_str!("dashboard/assets/move.js")),
     ("/queues.js", SCRIPT, include_str!("dashboard/assets/queues.js")),
@@ -156,6 +158,9 @@ impl DashboardServer {
             ("POST", ["queues", "resume"]) => queues::set_paused(&self.api.admin, parameters, false).await?,
             ("POST", ["queues", "retry"]) => queues::change(&self.api.admin, parameters, Action::Retry).await?,
             ("POST", ["queues", "discard"]) => queues::change(&self.api.admin, parameters, Action::Discard).await?,
+            ("GET", ["jobs"]) => jobs::page(&self.api.admin, parameters).await?,
+            ("POST", ["jobs", "retry"]) => jobs::change(&self.api.admin, parameters, JobAction::Retry).await?,
+            ("POST", ["jobs", "cancel"]) => jobs::change(&self.api.admin, parameters, JobAction::Cancel).await?,
             ("GET", ["plan", module, node]) => self.api.plan(module, node).await?,
             ("POST", ["move", module, node]) => json!(self.api.start_move(module, node, None).await?),
             ("POST", ["move", module, node, index]) if let Ok(index) = index.parse() => {

@@ -124,6 +124,14 @@ fn after(text: &str) -> &'static str {
 }
 
 impl CliError {
+    /// Turns a `NOT_FOUND` response into a usage error, like any other unknown name.
+    pub(crate) fn not_found_as_usage(self) -> Self {
+        match self {
+            Self::Server(error) if error.code() == tonic::Code::NotFound => Self::Refused(error),
+            other => other,
+        }
+    }
+
     pub(crate) fn exit_code(&self) -> u8 {
         // There is deliberately no wildcard arm, so that every new variant has to be assigned an exit code.
         match self {

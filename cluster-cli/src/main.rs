@@ -4,7 +4,8 @@
 //!             ┌─ inspect ────────▶ admin ─▶ admin API of any node      (outpost.admin.v1)
 //!             │    └─ traffic    computes call rates and diagnoses slow modules
 //!             ├─ dashboard ──────▶ admin    serves a web UI on this machine
-//!             ├─ deliveries ─────▶ admin    backlogs, dead letters and jobs
+//!             ├─ jobs ───────────▶ admin    individual jobs
+//!             ├─ deliveries ─────▶ admin    backlogs and dead letters
 //!             ├─ entities ───────▶ admin    paginated entity access
 //!             ├─ modify ─────────▶ admin    requests that modify the cluster
 //! args ──────▶┤    └─ wait       waits for the cluster to reach the requested state
@@ -56,6 +57,7 @@ mod error;
 mod exit;
 mod files;
 mod inspect;
+mod jobs;
 mod json;
 mod metadata;
 mod modify;
@@ -141,6 +143,7 @@ async fn run(cli: Cli) -> Result<(), CliError> {
             PlacementCommand::Show(args) => inspect::history::show(&args, out).await,
             PlacementCommand::Rollback(args) => modify::document::rollback(&args, out).await,
         },
+        Command::Job(command) => jobs::run(&command, out).await,
         Command::Delivery(command) => deliveries::run(&command, out).await,
         Command::Entity(command) => entities::run(&command, out).await,
         Command::Cluster(command) => match command {

@@ -18,7 +18,7 @@ tests:
         values: 0x60
       - series: 'outpost_deliveries_lag_seconds{namespace="a",job="shop",instance="a",module="cart",kind="call",target="mail"}'
         values: 5x60
-      - series: 'outpost_deliveries_lag_seconds{namespace="a",job="shop",instance="a",module="cart",kind="job",target="nightly"}'
+      - series: 'outpost_deliveries_lag_seconds{namespace="a",job="shop",instance="a",module="cart",kind="cron",target="nightly"}'
         values: 0x46 30 60 90 120 0x10
       - {series: 'outpost_module_calls_total{namespace="a",job="shop",instance="a",module="cart",from="client"}', values: 0+3000x60}
       - {series: 'outpost_module_call_errors_total{namespace="a",job="shop",instance="a",module="cart",code="INTERNAL"}', values: 0+30x60}
@@ -75,7 +75,7 @@ tests:
         values: 2x60
       - series: 'outpost_deliveries_lag_seconds{namespace="a",job="shop",instance="a",module="cart",kind="reminder"}'
         values: 0+30x60
-      - series: 'outpost_deliveries_lag_seconds{namespace="a",job="shop",instance="a",module="cart",kind="job",target="nightly"}'
+      - series: 'outpost_deliveries_lag_seconds{namespace="a",job="shop",instance="a",module="cart",kind="cron",target="nightly"}'
         values: 0+30x60
       - {series: 'outpost_module_calls_total{namespace="a",job="shop",instance="a",module="cart",from="client"}', values: 0+3000x60}
       - {series: 'outpost_module_call_errors_total{namespace="a",job="shop",instance="a",module="cart",code="INTERNAL"}', values: 0+300x60}

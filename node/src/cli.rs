@@ -312,11 +312,11 @@ impl App {
         })
     }
 
-    /// Puts the store in the working directory if a module is durable and no URL is set.
+    /// Puts the store in the working directory if a module is durable or uses jobs, and no URL is set.
     ///
     /// This includes a module with its own database, whose fence only accepts the cluster that the store remembers.
     fn choose_default_store(&self, settings: &mut Settings) {
-        let is_durable = self.modules.iter().any(|module| module.class() == StateClass::Durable);
+        let is_durable = self.modules.iter().any(|module| module.class() == StateClass::Durable || module.uses_jobs());
         if is_durable && settings.store.url.expose().is_empty() {
             settings.store.url = Secret::new(format!("sqlite:.outpost-data/{}/store.db", self.name));
         }

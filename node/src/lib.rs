@@ -16,7 +16,7 @@
 //!   Both are written in the entity's transaction, and can be watched for changes.
 //! - **A transactional outbox.** Events published to a [`Topic`] are committed atomically with the state change, and
 //!   then delivered with retries and dead-lettering.
-//! - **Timers and pub/sub.** Schedule work with a [`Reminder`] or a cron [`Job`], and push live updates to subscribers
+//! - **Timers and pub/sub.** Schedule work with a [`Reminder`] or a [`CronJob`], and push live updates to subscribers
 //!   with [`Broadcast`].
 //!
 //! # Example
@@ -128,7 +128,7 @@ pub use outpost_entity::delivery::{
     call::Call,
     queue::Queue,
     reminders::reminder::Reminder,
-    reply::{Outcome, Reply, ReplyMethod},
+    reply::{Reply, ReplyMethod},
 };
 pub use outpost_entity::{
     AsComponent, Collection, CollectionValue, Component, DeletionProgress, DetachedEntity, Entity, EntityState, Index,
@@ -136,7 +136,12 @@ pub use outpost_entity::{
 };
 pub use outpost_module::delivery::{
     cron::{Cron, ParseCronError},
-    jobs::Job,
+    outcome::Outcome,
+};
+pub use outpost_module::jobs::{
+    cron::CronJob,
+    description::{Job, JobAttempt, JobId},
+    job_output::{JobOutput, OutputWriter},
 };
 pub use outpost_module::service::{
     envelope::MethodArgs,
@@ -147,10 +152,11 @@ pub use outpost_module::service::{
 };
 pub use outpost_module::state::snapshot::{SerdeState, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};
 pub use outpost_module::{
-    Arguments, Broadcast, Budget, Config, Context, Factory, Parameter, ProgramError, Rate, Resource, RestartPolicy,
-    ServiceSet, Services, Shards, StartError, StateClass, Subscription, fence, services,
+    Arguments, Broadcast, Budget, Config, Context, Factory, JobLimits, Parameter, ProgramError, Rate, Resource,
+    RestartPolicy, ServiceSet, Services, Shards, StartError, StateClass, Subscription, fence, services,
 };
 pub use outpost_proto::{
+    delivery::JobState,
     id::{ModuleName, NodeId, ParseModuleNameError, ParseNodeIdError},
     shard::{AsKey, HashRange, Key},
 };

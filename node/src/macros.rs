@@ -92,7 +92,8 @@ pub use outpost_macros::service;
 /// }
 ///
 /// async fn contact(site: State<Site>, text: String) -> web::Result<()> {
-///     Ok(site.jobs.enqueue(MailCall::send("support@example.com".into(), text)).await?)
+///     site.jobs.enqueue(MailCall::send("support@example.com".into(), text)).await?;
+///     Ok(())
 /// }
 ///
 /// let module = Module::web("site", new);

@@ -93,6 +93,8 @@ pub struct Module {
     config_types: Vec<(TypeId, &'static str)>,
     /// Whether the module makes one-way calls.
     sends: bool,
+    /// Whether the factory takes a `JobQueue` or a `JobOutput`.
+    has_job_parameter: bool,
     /// The name of the module whose outbox this module dispatches, if any. Used for modules that manage their own
     /// tables.
     pub(crate) delivers_for: Option<String>,
@@ -186,7 +188,8 @@ impl Module {
     /// #[outpost::service]
     /// impl Accounts {
     ///     pub async fn sign_up(&self, email: String) -> outpost::Result<()> {
-    ///         Ok(self.jobs.enqueue(MailCall::send(email, "Welcome!".into())).await?)
+    ///         self.jobs.enqueue(MailCall::send(email, "Welcome!".into())).await?;
+    ///         Ok(())
     ///     }
     /// }
     ///
@@ -252,6 +255,7 @@ impl Module {
             event_types: Vec::new(),
             config_types: Vec::new(),
             sends: false,
+            has_job_parameter: false,
             delivers_for: None,
             queues: Vec::new(),
             descriptors: Vec::new(),
@@ -286,6 +290,7 @@ impl Module {
         self.event_types.extend(requirements.event_types);
         self.config_types.extend(requirements.config_types);
         self.sends |= requirements.sends;
+        self.has_job_parameter |= requirements.uses_jobs;
         self.states.extend(requirements.states);
         self.data.queried.extend(requirements.queried);
     }
@@ -484,6 +489,22 @@ impl Module {
         self.state == Some(StateClass::Durable) && self.states.iter().any(|state| state.parameter.may_use_store())
     }
 
+    /// Returns `true` if the module needs the jobs table for anything other than cron jobs.
+    pub(crate) fn uses_jobs(&self) -> bool {
+        self.has_job_parameter || self.queues.iter().any(|queue| queue.is_limited())
+    }
+
+    /// Returns the event and the path of each method that subscribes to one.
+    pub(crate) fn subscriptions(&self) -> Vec<(String, String)> {
+        let mut found = Vec::new();
+        for service in &self.services {
+            // Invalid descriptors are reported at startup, so they can be skipped here.
+            let Some(set) = self.descriptors_of(service) else { continue };
+            found.extend(outpost_proto::options::subscriptions(set, service).unwrap_or_default());
+        }
+        found
+    }
+
     /// Returns the state type of the module's durable entities, if it has any.
     pub(crate) fn stored_type(&self) -> Option<TypeId> {
         if self.uses_store() { self.states.first()?.entity_type } else { None }
@@ -506,7 +527,8 @@ impl Module {
         let parameter = state.map(|state| state.parameter);
         let mut option_errors = self.web_errors();
         option_errors.extend(self.data.errors(self.stored_type()));
-        option_errors.extend(queue_options::errors(&self.queues, &self.services));
+        let subscribers: Vec<String> = self.subscriptions().into_iter().map(|(_, method)| method).collect();
+        option_errors.extend(queue_options::errors(&self.queues, &self.services, &subscribers));
         if let Err(error) = self.resolve_exposure() {
             option_errors.push((self.exposure.declaration(), error.to_string()));
         }

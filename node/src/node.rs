@@ -33,7 +33,7 @@ use outpost_core::{
     machine::{Runtimes, Threads},
     util::first_value,
 };
-use outpost_module::{Broadcast, StartError, delivery::running::RunningDeliveries};
+use outpost_module::{Broadcast, StartError, delivery::running::RunningDeliveries, jobs::runner::JobRunner};
 use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName, shard::abbreviate};
 use outpost_server::{IngressServer, NodeInfo, NodePhase, SocketTracker, migration::DriverCommand};
 use tokio::{
@@ -86,6 +86,7 @@ pub struct Node {
     store: Option<Arc<outpost_store::node_store::NodeStore>>,
     topics: Arc<BroadcastHub>,
     sockets: Arc<SocketTracker>,
+    jobs: Arc<JobRunner>,
     deliveries: RunningDeliveries,
     _abort_deliveries: DropGuard,
     /// The module driver and other background tasks, which are aborted when the node is dropped.
@@ -101,7 +102,7 @@ pub struct Node {
 /// Minimum time that module tasks are given to exit, even if draining calls used up the entire stop timeout.
 const MIN_TASK_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// Maximum time over which WebSockets are closed. The node keeps starting jobs until then.
+/// Maximum time over which WebSockets are closed.
 const MAX_SOCKET_CLOSING_TIME: Duration = Duration::from_secs(5);
 
 /// A summary of the work that was cancelled during [`Node::stop`].
@@ -251,6 +252,7 @@ impl Node {
         let deadline = Instant::now() + self.settings.node.stop_timeout.get();
         // The counter covers the node's whole lifetime, but the report should only include losses during shutdown.
         self.info.stopping.set(()).ok();
+        self.jobs.stop_claiming();
         self.phase.send_replace(NodePhase::Stopping);
         // The empty service name stands for the server as a whole in the gRPC health protocol.
         for service in self.served.slots().map(|slot| slot.service()).chain([""]) {
@@ -283,7 +285,6 @@ impl Node {
         let _ = self.driver_commands.send(DriverCommand::Drain).await;
         // Peers will route rejected calls to the module's new host, or queue them until it has one.
         self.cluster.reject_calls();
-        self.topics.closed.cancel();
         let proxied = [self.ingress.proxied_streams(), self.cluster.proxied_streams()];
         // Forwarded streams may never finish on their own, so close them after the grace period.
         let end_streams = async {
@@ -291,6 +292,12 @@ impl Node {
             for streams in proxied {
                 streams.cancel();
             }
+            pending().await
+        };
+        // Running jobs need broadcasts to stream their output, and to learn that they have been cancelled.
+        let close_topics = async {
+            self.deliveries.until_idle().await;
+            self.topics.closed.cancel();
             pending().await
         };
         let finish = async {
@@ -301,9 +308,11 @@ impl Node {
         let (calls_cancelled, deliveries_interrupted) = tokio::select! {
             biased;
             remaining = finish => remaining,
+            never = close_topics => never,
             never = end_streams => never,
             never = log_wait(&self.deliveries, deadline) => never,
         };
+        self.topics.closed.cancel();
         if calls_cancelled > 0 {
             self.info.log_cancelled_calls();
         }

@@ -42,8 +42,8 @@ pub use scheduler::{
 pub use shards::{KeyField, MethodKeys, Sharding};
 pub use spec::{HostingKind, KindName, Pin, ReplicaCount, Spec, StateClass};
 pub use state::{
-    Command, Declarations, Event, Job, JobChange, JobStep, KnownStore, ModuleDeclaration, Node, Notice,
-    OperatorRequest, OwnershipClaim, PackedState, Proposal, ProposalResult, Registration, Rejection, SpecVersion,
-    Split, State, StoreLineage, StoreRecovery,
+    Command, Declarations, Event, KnownStore, ModuleDeclaration, Node, Notice, OperatorRequest, OwnershipClaim,
+    PackedState, Proposal, ProposalResult, Registration, Rejection, SpecVersion, Split, State, StoreLineage,
+    StoreRecovery,
 };
 pub use versions::CompatChecker;

@@ -27,7 +27,6 @@ mod batch;
 mod copy_on_write;
 mod event_draft;
 mod external;
-mod jobs;
 mod nodes;
 mod orphans;
 mod pauses;
@@ -60,7 +59,6 @@ use super::{
 pub use adoption::OwnershipClaim;
 use copy_on_write::CopyOnWrite;
 use event_draft::EventDraft;
-pub use jobs::{Job, JobChange, JobStep};
 pub use nodes::Registration;
 pub use orphans::Orphan;
 pub use pauses::Pause;
@@ -114,8 +112,6 @@ pub struct State {
     /// Counts how often a module has been switched back to durable. Each increment invalidates the existing
     /// `not-durable` overrides.
     pub returns_to_store: u64,
-    /// Scheduled jobs, keyed by module name and then by job name.
-    pub jobs: CopyOnWrite<BTreeMap<String, BTreeMap<String, Job>>>,
     /// Methods whose deliveries an operator has paused, keyed by method path.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub paused_methods: CopyOnWrite<BTreeMap<String, Pause>>,
@@ -401,8 +397,6 @@ pub enum Command {
     RepeatSplit { module: ModuleName, count: u16 },
     /// Changes the assignments of multiple shards. Each change is accepted or rejected independently.
     Batch(Vec<Command>),
-    /// Updates the record of a scheduled job.
-    Job { module: ModuleName, name: String, change: JobChange },
     /// Pauses deliveries to a method of `module`, given the method's path.
     PauseMethod { module: ModuleName, method: String, reason: String },
     /// Resumes deliveries to a paused method.
@@ -577,7 +571,6 @@ impl State {
             Command::AdoptStore => Ok(self.adopt_store()),
             Command::RepeatSplit { module, count } => Ok(self.repeat_split(proposal, module, *count)?.about(module)),
             Command::Split(split) => Ok(self.start_split(proposal, split)?.about(&split.module)),
-            Command::Job { module, name, change } => self.change_job(module, name, change),
             Command::PauseMethod { module, method, reason } => self.pause_method(proposal, module, method, reason),
             Command::ResumeMethod { module, method, reason } => Ok(self.resume_method(module, method, reason)),
             Command::Notice(notice) => Ok(self.record_notice(proposal, notice)),

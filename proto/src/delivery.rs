@@ -8,6 +8,8 @@ use crate::admin::v1::{Backlog, Delivery, MethodBacklog, change_deliveries_reque
 
 /// The name that stands for all deliveries, including reminders and cron jobs, where a method is paused or resumed.
 pub const ALL_DELIVERIES: &str = "*";
+/// The name under which the output and the deleted prefixes of jobs are recorded, as if they belonged to a module.
+pub const JOBS_MODULE: &str = "outpost-jobs";
 
 /// The kind of a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,13 +18,15 @@ pub enum DeliveryKind {
     Call,
     /// A timer scheduled by an entity.
     Reminder,
-    /// A run of a cron job.
+    /// A background job.
     Job,
+    /// A run of a cron job.
+    Cron,
 }
 
 impl DeliveryKind {
     /// All delivery kinds.
-    pub const ALL: [Self; 3] = [Self::Call, Self::Reminder, Self::Job];
+    pub const ALL: [Self; 4] = [Self::Call, Self::Reminder, Self::Job, Self::Cron];
 
     /// Returns the name used for this kind in the admin API and in metric labels.
     #[must_use]
@@ -31,13 +35,73 @@ impl DeliveryKind {
             Self::Call => "call",
             Self::Reminder => "reminder",
             Self::Job => "job",
+            Self::Cron => "cron",
         }
+    }
+}
+
+/// The state of a job.
+///
+/// ```text
+/// scheduled ─▶ ready ─▶ running ─▶ succeeded
+///     ▲                    ├─────▶ dead letter
+///     └────── retry ───────┘       any unfinished job can also end as failed or cancelled
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum JobState {
+    /// The job is delayed, or is waiting for a retry.
+    Scheduled,
+    /// The job is due. It may be held back by a limit or a pause.
+    Ready,
+    /// An attempt is in progress.
+    Running,
+    /// The job has run out of attempts, and is kept until an operator retries or cancels it.
+    DeadLetter,
+    /// An attempt has succeeded.
+    Succeeded,
+    /// The job has missed its deadline or given up, or its reply has reported a failure.
+    Failed,
+    /// The job was cancelled.
+    Cancelled,
+}
+
+impl JobState {
+    /// All states.
+    pub const ALL: [Self; 7] =
+        [Self::Running, Self::DeadLetter, Self::Ready, Self::Scheduled, Self::Succeeded, Self::Failed, Self::Cancelled];
+
+    /// Returns the name of the state, such as `dead-letter`.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Scheduled => "scheduled",
+            Self::Ready => "ready",
+            Self::Running => "running",
+            Self::DeadLetter => "dead-letter",
+            Self::Succeeded => "succeeded",
+            Self::Failed => "failed",
+            Self::Cancelled => "cancelled",
+        }
+    }
+
+    /// Returns the state with the given [name](JobState::as_str).
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|state| state.as_str() == name)
+    }
+
+    /// Returns `true` if the job will never run again.
+    #[must_use]
+    pub const fn is_finished(self) -> bool {
+        matches!(self, Self::Succeeded | Self::Failed | Self::Cancelled)
     }
 }
 
 /// The retry state of a single delivery.
 ///
-/// This type is persisted in the store, in snapshots and in the placement log, so its field tags must never change.
+/// This type is persisted in the store and in snapshots, so its field tags must never change.
 #[derive(Clone, PartialEq, Eq, prost::Message, Serialize, Deserialize)]
 pub struct Attempts {
     /// Number of attempts started so far.

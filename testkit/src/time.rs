@@ -88,6 +88,9 @@ impl TestCluster {
                 return Err(format!("`{}` is {}", module.name, module.state));
             }
         }
+        for running in self.nodes.values() {
+            outpost::testing::settle_jobs(&running.node).await;
+        }
         let tree = admin.tree(TreeRequest::default()).await.map_err(|status| status.to_string())?.into_inner();
         // It takes a while for a crash to show up in the view, so also check that every host responded.
         let is_host = |node: &str| view.modules.iter().flat_map(|module| &module.hosts).any(|host| host.node == node);

@@ -430,6 +430,26 @@ def browse_queues(stack, auctions, pictures):
     click(f"Resume {billing}")
     expect_queue(billing, "active", waiting=0, dead_letters=0)
 
+    step("the jobs page shows a job with its attempts, and can run and cancel it")
+    cron = "cron:specials:nightly"
+    page.keyboard.press("j")
+    main.get_by_label("State").select_option("scheduled")
+    click("Search")
+    main.get_by_role("link", name=cron).click()
+    expect(main).to_contain_text("The job has not run yet.")
+    click(f"Run now {cron}")
+    expect(main.locator("section tbody tr")).to_have_count(1)
+    expect(main).to_contain_text("scheduled")
+    due = main.locator("time").first.text_content()
+    click(f"Cancel… {cron}")
+    click("Cancel job")
+    expect(main.locator("time").first, "a cron job skips its next run").not_to_have_text(due)
+    if pictures:
+        page.screenshot(path=pictures / "dashboard-jobs.png", clip={"x": 0, "y": 0, "width": 1240, "height": 480})
+    main.get_by_label("ID").fill("<b>unknown")
+    click("Search")
+    expect(main).to_contain_text('job "<b>unknown" not found')
+
     step("an operator with the read scope only sees the numbers")
     page.goto(serve_dashboard(stack, auctions.cli, *auctions.flags("read"))[1])
     page.get_by_role("link", name="Queues").click()

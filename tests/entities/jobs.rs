@@ -135,7 +135,7 @@ async fn run_interrupted_by_crash_is_restarted() {
 async fn failing_job_is_retried_and_shown_until_a_later_run_succeeds() {
     let (cluster, runs) = start(nodes(1).set("delivery.max_attempts", "2"), |it| it).await;
     let unknown = run_now(&cluster, "repot").await.unwrap_err();
-    assert!(unknown.message().contains("job `repot` not found (available jobs: report)"), "{unknown}");
+    assert!(unknown.message().contains("has no cron job `repot`; it has report"), "{unknown}");
     runs.panics.store(true, SeqCst);
     cluster.advance(DAY).await;
     cluster.advance(HOUR).await;
@@ -195,22 +195,21 @@ async fn run_that_hangs_times_out_and_the_job_continues() {
 }
 
 #[tokio::test]
-async fn moves_and_shutdowns_do_not_count_as_attempts() {
-    let setup = nodes(2).set("delivery.max_attempts", "1").set("cluster.seal_timeout", "200ms");
+async fn run_outlives_a_move_and_a_shutdown_does_not_count_as_an_attempt() {
+    let setup = nodes(2).set("delivery.max_attempts", "1").set("node.stop_timeout", "500ms");
     let (mut cluster, runs) = start(setup, |it| it).await;
     cluster.move_module("office", "n2").await;
     runs.hangs.store(true, SeqCst);
     run_now(&cluster, "report").await.unwrap();
     runs.reach(1).await;
-    for (node, count) in [("n1", 2), ("n2", 3)] {
-        cluster.move_module("office", node).await;
-        runs.reach(count).await;
-    }
     runs.hangs.store(false, SeqCst);
-    cluster.stop("n2").await;
-    runs.reach(4).await;
+    cluster.move_module("office", "n1").await;
+    let refusal = run_now(&cluster, "report").await.unwrap_err();
+    assert!(refusal.message().contains("its state is `running`"), "{refusal}");
+    assert_eq!(cluster.stop("n2").await.deliveries_interrupted, 1);
+    runs.reach(2).await;
     cluster.wait_idle().await;
-    assert_eq!(runs.count(), 4);
+    assert_eq!(runs.count(), 2);
 }
 
 fn ticks(fleet: &Fleet, index: usize) -> usize {

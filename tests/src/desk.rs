@@ -242,7 +242,8 @@ async fn add_message(site: State<Site>, Path(id): Path<String>, text: String) ->
 }
 
 async fn share(site: State<Site>, Path(id): Path<String>, address: String) -> web::Result<()> {
-    Ok(site.jobs.enqueue(MailCall::send(address, format!("see ticket {id}"))).await?)
+    site.jobs.enqueue(MailCall::send(address, format!("see ticket {id}"))).await?;
+    Ok(())
 }
 
 pub fn app(attempts: &Attempts) -> App {

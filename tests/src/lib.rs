@@ -3,6 +3,7 @@
 //! The crate root provides a scriptable service that covers all four gRPC call types and counts its calls.
 
 pub mod authority;
+pub mod chat;
 pub mod clients;
 pub mod closures;
 pub mod cluster;

@@ -31,7 +31,7 @@ pub(crate) enum DeliveryCommand {
     List(DeliveryListArgs),
     /// Pause the deliveries to a method.
     ///
-    /// Events, one-way calls, replies and enqueued calls wait until the method is resumed. Running attempts finish, and
+    /// Events, one-way calls, replies and jobs wait until the method is resumed. Running attempts finish, and
     /// deadlines still expire. Regular calls are not affected. Exits with code 0 if the method is already paused, and
     /// with code 2 if it does not exist.
     #[command(after_help = with_codes(PAUSE_EXAMPLES))]
@@ -49,11 +49,11 @@ pub(crate) enum DeliveryCommand {
     Retry(RetryArgs),
     /// Delete dead letters.
     ///
-    /// Calls queued behind a discarded dead letter resume, and so does the schedule of a job or periodic reminder.
+    /// Calls queued behind a discarded dead letter resume, and so does the schedule of a cron job or periodic reminder.
     /// Requires a filter or --all. Exits with code 1 if nothing matches or some shards are unreachable.
     #[command(after_help = with_codes(DISCARD_EXAMPLES))]
     Discard(DiscardArgs),
-    /// Run a job now, in addition to its scheduled runs.
+    /// Run a cron job now, in addition to its scheduled runs.
     #[command(after_help = with_codes(RUN_EXAMPLES))]
     Run(RunArgs),
 }
@@ -63,14 +63,14 @@ Examples:
   outpost delivery list                     # Show all backlogs and event subscribers
   outpost delivery list --name Mail/OnSold  # List the failed calls to a method
   outpost delivery list --dead-letters      # List all dead letters
-  outpost delivery list auctions            # List a module's reminders, jobs and failed calls
+  outpost delivery list auctions            # List a module's reminders, cron jobs and failures
   outpost delivery list wallets --kind reminder --key ada
   outpost delivery list -o json | jq '.methods[]'";
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("scope").args(["module", "name", "dead_letters"]).multiple(true)))]
 pub(crate) struct DeliveryListArgs {
-    /// List this module's reminders and jobs, along with its outgoing events and one-way calls that have failed.
+    /// List this module's reminders and cron jobs, along with its jobs, outgoing events and one-way calls that have failed.
     pub(crate) module: Option<String>,
     #[command(flatten)]
     pub(crate) filter: FilterArgs,
@@ -86,10 +86,10 @@ pub(crate) struct FilterArgs {
     /// Filter by kind. `call` covers both events and one-way calls.
     #[arg(long, requires = "scope", value_parser = PossibleValuesParser::new(DeliveryKind::ALL.map(DeliveryKind::as_str)))]
     pub(crate) kind: Option<String>,
-    /// Filter by the key of the entity that sent the call or owns the reminder.
+    /// Filter by the key of the entity that sent the call or owns the reminder, or by the queue key of a job.
     #[arg(long, requires = "scope", allow_negative_numbers = true, value_parser = NonEmptyStringValueParser::new())]
     pub(crate) key: Option<String>,
-    /// Filter by reminder or job name, or by SERVICE/METHOD for calls. Add --kind if a reminder name contains a slash.
+    /// Filter by the name of a reminder or cron job, or by SERVICE/METHOD for calls and jobs. Add --kind if a reminder name contains a slash.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     pub(crate) name: Option<String>,
 }
@@ -141,7 +141,7 @@ pub(crate) struct RetryArgs {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("scope").args(["module", "name"]).required(true).multiple(true)))]
 pub(crate) struct SelectionArgs {
-    /// Module that sent the calls, or that owns the reminders or jobs. Omit it to select the calls from all senders to
+    /// Module that sent the calls, owns the reminders or runs the jobs. Omit it to select the calls from all senders to
     /// the method in --name.
     pub(crate) module: Option<String>,
     #[command(flatten)]

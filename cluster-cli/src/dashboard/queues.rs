@@ -15,7 +15,7 @@ use crate::{
 /// Maximum number of failed calls on a page.
 const PAGE_SIZE: u16 = 50;
 /// Reason that the audit log records for each action.
-const REASON: &str = "requested from the dashboard";
+pub(super) const REASON: &str = "requested from the dashboard";
 
 /// Returns the queue of each method, and the failed calls to the method in `parameters`, if any.
 pub(super) async fn page(admin: &Admin, parameters: &QueryParameters) -> Result<Value, CliError> {

@@ -8,7 +8,10 @@ use outpost_proto::{
 };
 use serde_json::json;
 
-use super::{require_complete, selection::DeliverySelection};
+use super::{
+    require_complete,
+    selection::{DeliverySelection, has_method},
+};
 use crate::{
     admin::Admin,
     args::{common::DataOutput, delivery::DeliveryListArgs},
@@ -32,7 +35,7 @@ pub(super) async fn run(args: &DeliveryListArgs, out: &mut Output) -> Result<(),
 fn nothing_found(args: &DeliveryListArgs) -> String {
     const COUNT: &str = "run `outpost delivery list` to count all pending calls";
     if let Some(module) = &args.module {
-        let what = if args.dead_letters { "dead letters" } else { "reminders, jobs or failed calls" };
+        let what = if args.dead_letters { "dead letters" } else { "reminders, cron jobs or failed calls" };
         let hint = "to select calls by their receiver, omit the module and use --name SERVICE/METHOD";
         return format!("no {what} found for {module}; {hint}, or {COUNT}\n");
     }
@@ -61,7 +64,7 @@ fn text(listed: &DeliveriesResponse) -> String {
 
 /// Returns the arguments that select `delivery`, along with the other deliveries of its method or kind.
 fn selector(delivery: &Delivery) -> String {
-    if delivery.kind == DeliveryKind::Call.as_str() {
+    if has_method(&delivery.kind) {
         format!("--name {}", delivery.method.trim_start_matches('/'))
     } else {
         format!("{} --kind {}", delivery.shard.split('/').next().unwrap_or_default(), delivery.kind)

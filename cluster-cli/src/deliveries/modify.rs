@@ -11,6 +11,7 @@ use crate::{
         delivery::{RunArgs, SelectionArgs},
     },
     error::CliError,
+    jobs,
     modify::resolve_author,
     names,
     output::Output,
@@ -63,11 +64,9 @@ pub(super) async fn run_job(args: &RunArgs, out: &mut Output) -> Result<(), CliE
     let module = names::module(&admin.cluster().await?, &args.module)?.name.clone();
     let request =
         RunJobRequest { module, name: args.job.clone(), author: resolve_author(args.change.author.as_deref()) };
-    let changed = admin.ask("the job run request", admin.client().run_job(request)).await?;
+    let job = admin.ask("the job run request", admin.client().run_job(request)).await?;
     match args.change.output {
-        DataOutput::Json => out.print_json(&json!(changed)).await,
-        DataOutput::Table => {
-            out.print(&format!("job `{}` triggered; run `outpost cluster log -f` to see the result", args.job)).await
-        }
+        DataOutput::Json => out.print_json(&json!(job)).await,
+        DataOutput::Table => out.print_untrusted(&jobs::triggered(&job)).await,
     }
 }

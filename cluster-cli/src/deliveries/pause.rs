@@ -5,7 +5,6 @@ use outpost_proto::{
     delivery::ALL_DELIVERIES,
 };
 use serde_json::json;
-use tonic::Code;
 
 use crate::{
     admin::Admin,
@@ -25,11 +24,7 @@ pub(super) async fn run(args: &PauseArgs, paused: bool, out: &mut Output) -> Res
         reason: args.reason.clone(),
     };
     let what = if paused { "the pause request" } else { "the resume request" };
-    let response = match admin.ask(what, admin.client().pause_method(request)).await {
-        // An unknown method is a usage error, like any other unknown name.
-        Err(CliError::Server(error)) if error.code() == Code::NotFound => return Err(CliError::Refused(error)),
-        result => result?,
-    };
+    let response = admin.ask(what, admin.client().pause_method(request)).await.map_err(CliError::not_found_as_usage)?;
     if args.change.output == DataOutput::Json {
         return out.print_json(&json!(response)).await;
     }

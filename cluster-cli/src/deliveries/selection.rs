@@ -20,6 +20,16 @@ pub(crate) struct DeliverySelection {
     problems: Vec<String>,
 }
 
+/// Returns `true` if the name in `filter` is that of a method, rather than of a reminder or a cron job.
+fn names_method(filter: &DeliveryFilter) -> bool {
+    filter.name.contains('/') && (filter.kind.is_empty() || has_method(&filter.kind))
+}
+
+/// Returns `true` if deliveries of this kind are selected by their method.
+pub(super) fn has_method(kind: &str) -> bool {
+    kind == DeliveryKind::Call.as_str() || kind == DeliveryKind::Job.as_str()
+}
+
 impl DeliverySelection {
     /// Selects the deliveries of `module` that match `args`. Without a module, the whole cluster is searched.
     pub(crate) async fn resolve(admin: &Admin, module: Option<&str>, args: &FilterArgs) -> Result<Self, CliError> {
@@ -40,21 +50,21 @@ impl DeliverySelection {
         let mut modules = vec![module.clone()];
         // If a module has its own tables, its calls are delivered by a companion module, while its jobs remain with the
         // module itself.
-        if args.kind.as_deref().is_none_or(|kind| kind == DeliveryKind::Call.as_str()) {
+        if filter.kind.is_empty() || filter.kind == DeliveryKind::Call.as_str() {
             modules.extend(names::companion(&program, &module));
-            if filter.name.contains('/') {
-                filter.name = names::method_path(&program, &filter.name);
-            }
+        }
+        if names_method(&filter) {
+            filter.name = names::method_path(&program, &filter.name);
         }
         Ok(Self { modules, filter, problems: Vec::new() })
     }
 
     /// Selects the senders of the method in `filter` or, if it has no method, the modules that have dead letters.
     async fn in_cluster(admin: &Admin, mut filter: DeliveryFilter) -> Result<Self, CliError> {
-        let is_method = filter.name.contains('/') && ["", DeliveryKind::Call.as_str()].contains(&filter.kind.as_str());
+        let is_method = names_method(&filter);
         if !filter.name.is_empty() && !is_method {
             return Err(CliError::InvalidInput(format!(
-                "a module is required to select the reminder or job `{}`; to select calls, use --name SERVICE/METHOD",
+                "a module is required to select the reminder or cron job `{}`; to select calls or jobs, use --name SERVICE/METHOD",
                 filter.name
             )));
         }
@@ -65,7 +75,6 @@ impl DeliverySelection {
             modules.extend(backlogs.map(|row| row.module.clone()));
             modules.dedup();
         } else if let Some(queue) = summary.queue(&filter.name)? {
-            DeliveryKind::Call.as_str().clone_into(&mut filter.kind);
             filter.name.clone_from(&queue.calls.method);
             modules.extend(queue.senders.iter().cloned());
         }

@@ -153,12 +153,12 @@ impl DeliverySummary {
 }
 
 impl ModuleBacklog {
-    /// Returns `true` if the table of methods covers this backlog. It doesn't cover reminders and jobs, or calls that
+    /// Returns `true` if the table of methods covers this backlog. It doesn't cover reminders and cron jobs, or calls that
     /// their sender could not attribute to a method, for example because it failed to read them from the store.
     fn is_shown_by_method(&self) -> bool {
-        let Backlog { kind, waiting, error, methods, .. } = &self.backlog;
+        let Backlog { waiting, error, methods, .. } = &self.backlog;
         let is_idle = *waiting == 0 && error.is_empty();
-        kind == DeliveryKind::Call.as_str() && (is_idle || methods.iter().any(|method| method.pending > 0))
+        !methods.is_empty() && (is_idle || methods.iter().any(|method| method.pending > 0))
     }
 
     fn row(&self) -> [String; 7] {

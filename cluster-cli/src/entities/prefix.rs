@@ -2,7 +2,10 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use outpost_proto::admin::v1::{DeletionsRequest, DeletionsResponse, PrefixDeletion, PrefixRequest};
+use outpost_proto::{
+    admin::v1::{DeletionsRequest, DeletionsResponse, PrefixDeletion, PrefixRequest},
+    delivery::JOBS_MODULE,
+};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 use tonic::Code;
@@ -31,7 +34,7 @@ const PROGRESS_HINT: &str = "the deletion continues in the background (run `outp
 async fn connect(node: &NodeArgs, modules: &[String]) -> Result<Admin, CliError> {
     let admin = Admin::connect(node).await?;
     let cluster = admin.cluster().await?;
-    for module in modules {
+    for module in modules.iter().filter(|module| *module != JOBS_MODULE) {
         names::module(&cluster, module)?;
     }
     Ok(admin)

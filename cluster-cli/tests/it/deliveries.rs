@@ -43,14 +43,15 @@ fn has_row(table: &str, cells: &[&str]) -> bool {
 async fn list_and_run_jobs_and_reminders() {
     let cli = start(Arc::default()).await;
     assert!(cli.run(&["module", "graph", "--window", "100ms"]).await.out.contains("mail (event Sold)"));
-    cli.until(&["delivery", "list", "specials", "--kind", "job"], "nightly").await;
+    cli.until(&["delivery", "list", "specials", "--kind", "cron"], "nightly").await;
     let summary = cli.until(&["delivery", "list"], "nightly").await;
-    assert!(has_row(&summary, &["specials", "job", "nightly"]), "{summary}");
+    assert!(has_row(&summary, &["specials", "cron", "nightly"]), "{summary}");
     assert!(has_row(&summary, &["auctions.v1.Mail/OnSold", "active", "0", "0", "0", "0"]), "{summary}");
     assert!(has_row(&summary, &["auctions.v1.Sold", "auctions", "mail", "auctions.v1.Mail/OnSold"]), "{summary}");
 
     cli.run(&["delivery", "run", "specials", "nightly"]).await.ok();
-    cli.until(&["cluster", "log"], "task-completed").await;
+    cli.until(&["delivery", "list", "auctions"], "special-").await;
+    assert!(cli.until(&["job", "get", "cron:specials:nightly"], "node-1").await.contains("Schedule: 0 3 * * *"));
     let listed = cli.run(&["delivery", "list", "auctions", "-o", "json"]).await.ok().parse::<Value>().unwrap();
     assert_eq!(listed["deliveries"][0]["kind"], "reminder", "{listed}");
     assert!(listed["deliveries"][0]["key"].as_str().unwrap().starts_with("special-"), "{listed}");
@@ -194,19 +195,50 @@ async fn bidder(ctx: Context, jobs: JobQueue<AuctionHandle>) -> Result<(), BoxEr
     Ok(())
 }
 
-#[tokio::test]
-async fn enqueued_calls_are_listed_retried_and_discarded_by_method() {
-    const BID: &str = "/auctions.v1.Auction/Bid";
+const BID: &str = "/auctions.v1.Auction/Bid";
+
+/// Starts a node, and waits until the two jobs of [`bidder`] have become dead letters.
+async fn start_with_dead_jobs() -> Shop {
     let sources = ConfigSources::on_free_ports().set("store.url", "sqlite::memory:").set("delivery.max_attempts", "1");
     let app = auctions::app().add(Module::worker("bidder", bidder));
     let cli = Shop { node: app.start(&sources).await.unwrap() };
-    cli.until(&["status"], "run `outpost delivery list --dead-letters`").await;
+    cli.until(&["status"], "run `outpost job list --state dead-letter`").await;
     wait_for_queue(&cli, BID, "dead_letters", 2).await;
+    cli
+}
+
+#[tokio::test]
+async fn single_jobs_are_listed_shown_retried_and_cancelled() {
+    let cli = start_with_dead_jobs().await;
+    let listed = cli.run(&["job", "list", "--method", "Auction/Bid", "--limit", "1"]).await.ok();
+    assert!(listed.contains("auctions.v1.Auction/Bid  dead-letter") && listed.contains("more not shown"), "{listed}");
+    let scheduled = cli.until(&["job", "list", "--state", "scheduled"], "cron:specials:nightly").await;
+    assert!(!scheduled.contains("mug"), "{scheduled}");
+    assert!(cli.run(&["job", "list", "--method", "Auction/Bit"]).await.failed(2).contains("did you mean"));
+    assert!(cli.run(&["job", "get", "vase"]).await.failed(2).contains(r#"job "vase" not found"#));
+
+    cli.run(&["call", "--internal", "Auction/Open", r#"{"id": "mug", "title": "A mug", "seconds": 600}"#]).await.ok();
+    cli.run(&["job", "retry", "mug"]).await.ok();
+    let shown = cli.until(&["job", "get", "mug"], "succeeded").await;
+    assert!(shown.matches("node-1").count() == 2 && shown.contains("the auction is not open"), "{shown}");
+    assert_eq!(cli.run(&["job", "cancel", "cup", "--reason", "by hand"]).await.ok(), "cancelled job `cup`\n");
+    let job: Value = cli.run(&["job", "get", "cup", "-o", "json"]).await.ok().parse().unwrap();
+    assert_eq!([&job["state"], &job["sender"]], ["cancelled", "bidder"]);
+    for command in ["retry", "cancel"] {
+        assert!(cli.run(&["job", command, "mug"]).await.err.contains("its state is `succeeded`"));
+    }
+    let audit = cli.run(&["cluster", "audit"]).await.ok();
+    assert!(audit.contains("job-cancelled") && audit.contains("by hand"), "{audit}");
+    assert!(cli.run(&["entity", "delete", "--prefix", "acme/", "--yes"]).await.ok().contains("outpost-jobs"));
+}
+
+#[tokio::test]
+async fn jobs_are_listed_retried_and_discarded_by_method() {
+    let cli = start_with_dead_jobs().await;
     for filter in ["--name=Auction/Bid", "--dead-letters"] {
         let listed = cli.run(&["delivery", "list", filter]).await.ok();
         assert_eq!(listed.matches("the auction is not open").count(), 2, "{listed}");
         assert!(listed.contains("`outpost delivery retry --name auctions.v1.Auction/Bid`"), "{listed}");
-        assert!(!listed.contains("outpost-queues"), "{listed}");
     }
     assert!(cli.run(&["delivery", "retry", "--name", "Auction/Open"]).await.failed(1).contains("add --pending"));
     assert!(cli.run(&["delivery", "retry", "Auction/Bid"]).await.failed(2).contains("use `--name Auction/Bid`"));

@@ -275,7 +275,15 @@ impl Admin for FakeAdmin {
         Err(Status::unimplemented("only tested against a real node"))
     }
 
-    async fn run_job(&self, _: Request<v1::RunJobRequest>) -> Result<Response<v1::Changed>, Status> {
+    async fn run_job(&self, _: Request<v1::RunJobRequest>) -> Result<Response<v1::Job>, Status> {
+        Err(Status::unimplemented("only tested against a real node"))
+    }
+
+    async fn jobs(&self, _: Request<v1::JobsRequest>) -> Result<Response<v1::JobsResponse>, Status> {
+        Err(Status::unimplemented("only tested against a real node"))
+    }
+
+    async fn change_job(&self, _: Request<v1::ChangeJobRequest>) -> Result<Response<v1::Job>, Status> {
         Err(Status::unimplemented("only tested against a real node"))
     }
 

@@ -77,12 +77,8 @@ impl App {
     #[expect(clippy::should_implement_trait, reason = "this is a builder method, and `app + module` would not chain")]
     pub fn add(mut self, module: Module) -> Self {
         let dispatcher = module.dispatcher();
-        let is_first_user = module.needs_queues() && !self.modules.iter().any(Module::needs_queues);
         self.modules.push(module);
         self.modules.extend(dispatcher);
-        if is_first_user {
-            self.modules.push(Module::built_in_queues());
-        }
         self
     }
 

@@ -31,7 +31,7 @@ use outpost_core::{
 use outpost_entity::{ProgramModels, StoreCatalog};
 use outpost_module::{
     SharedValues, StartError, StateFactory,
-    delivery::{attempt::DeliveryPolicy, running::RunningDeliveries},
+    delivery::{attempt::DeliveryPolicy, routes::MethodRoutes, running::RunningDeliveries},
 };
 use outpost_placement::{CollectionSchema, HostingKind, Interface, ModuleDeclaration, Notice};
 use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName, options};
@@ -67,6 +67,7 @@ pub(super) struct AssembledModules {
     pub(super) wake: Arc<Notify>,
     pub(super) lag: Arc<SchedulerLag>,
     pub(super) deliveries: RunningDeliveries,
+    pub(super) methods: Arc<MethodRoutes>,
     /// Maximum message size, in bytes.
     pub(super) max_message: usize,
 }
@@ -95,13 +96,20 @@ pub(super) fn assemble(
     let durable: Vec<_> = app.modules.iter().filter_map(Module::as_durable).collect();
     let models = ProgramModels::new(&durable, &app.version, store);
     let mut info = node_info(app, program, callers, settings, &wake, &lag, &notifier);
-    for (entry, _) in info.modules.iter_mut().zip(&app.modules).filter(|(_, module)| module.uses_store()) {
+    for (entry, _) in info.modules.iter_mut().zip(&app.modules).filter(|(_, it)| it.uses_store() || it.uses_jobs()) {
         let module = entry.supervisor.module().clone();
         let model = models.get(module.as_str());
         entry.catalog = store.map(|store| Arc::new(StoreCatalog::new(store, module, model)) as _);
     }
     let info = Arc::new(info);
     let runnables = runnables(app, program, configs, &info, &waits, settings, store);
+    let methods = Arc::new(subscribers::method_routes(app));
+    let postgres_schema = store.and_then(|store| store.database.engine.schema());
+    for (module, name) in app.modules.iter().zip(&program.names) {
+        if let Some(routes) = subscribers::routes(module, app, program, &methods, postgres_schema) {
+            runnables[name].shared.get_or_insert_with(|| routes);
+        }
+    }
     let deliveries = RunningDeliveries::default();
     for module in runnables.values() {
         module.shared.get_or_insert_with(|| DeliveryPolicy::new(settings, deliveries.clone()));
@@ -134,6 +142,7 @@ pub(super) fn assemble(
         wake,
         lag,
         deliveries,
+        methods,
         max_message,
     };
     Ok((modules, ModuleWorkload { runnables, notices }))
@@ -154,19 +163,14 @@ fn runnables(
     if !unmatched.is_empty() {
         tracing::info!(details = unmatched.join("; "), "some events have no publisher or no subscriber");
     }
-    let postgres_schema = store.and_then(|store| store.database.engine.schema());
     let modules = app.modules.iter().zip(&program.names).zip(&info.modules).enumerate();
     let runnable = modules.map(|(index, ((module, name), entry))| {
         let slots = module.services.iter().map(|service| {
             Arc::new(Slot::starting(service.clone(), Arc::clone(&entry.supervisor.info), Arc::clone(waits)))
         });
-        let shared = SharedValues::default();
-        if let Some(routes) = subscribers::routes(module, app, program, postgres_schema) {
-            shared.get_or_insert_with(|| routes);
-        }
         let runnable = ModuleRuntime {
             shard: Arc::clone(&entry.supervisor.info.whole),
-            shared,
+            shared: SharedValues::default(),
             activations: Arc::new(Semaphore::new(settings.node.max_concurrent_activations.into())),
             index,
             factory: module.factory(),

@@ -23,7 +23,14 @@ use outpost_core::{
     executor::Standby,
     machine::{ClusterClock, Runtimes, TcpListener},
 };
-use outpost_module::{Limits, Resources, StartError, build_resources};
+use outpost_module::{
+    Limits, LocalProcess, Resources, StartError, build_resources,
+    delivery::attempt::DeliveryPolicy,
+    jobs::{
+        self,
+        runner::{JobRunner, RunnerParts},
+    },
+};
 use outpost_placement::Notice;
 use outpost_proto::id::ModuleName;
 use outpost_security::{self as security, Acceptor};
@@ -57,7 +64,7 @@ use super::{
     stuck::Evacuation,
 };
 use crate::{
-    module::program::Program,
+    module::{Module, program::Program},
     node::trace_export::{Exporter, ExporterConfig, OtelEnv},
 };
 
@@ -103,6 +110,7 @@ pub(super) async fn wire(
     let traces = export.map(|export| startup.export_traces(export, &cluster));
 
     startup.serve_store(&cluster);
+    let jobs = startup.run_jobs(&cluster, &workload.runnables);
     let deps = startup.driver_deps(&cluster, resources);
     let state_check = StateCheck::new(&deps, &workload.runnables, settings.cluster.move_timeout.get());
     let stuck = startup.supervise(&cluster, workload.notices);
@@ -142,6 +150,7 @@ pub(super) async fn wire(
         store: storage.store,
         topics,
         sockets,
+        jobs,
         _abort_deliveries: modules.deliveries.abort_on_drop(),
         deliveries: modules.deliveries,
         _tasks: tasks,
@@ -344,11 +353,40 @@ impl<'a> Startup<'a> {
     }
 
     fn serve_store(&mut self, cluster: &Cluster) {
-        if let Some(store) = self.storage.store.clone() {
-            let senders = store::outbox_senders(self.app);
-            let serving = store::run(store, cluster.log.clone(), self.info(), senders);
-            self.tasks.spawn_on(serving.boxed(), self.runtimes.workers.handle());
+        let store = Arc::clone(&self.storage.job_store);
+        let is_needed = self.storage.store.is_some();
+        let run = store::run(Arc::clone(&store), cluster.log.clone(), self.info(), store::outbox_senders(self.app));
+        let serving = async move {
+            if !is_needed {
+                store.demanded().await;
+            }
+            run.await;
+        };
+        self.tasks.spawn_on(serving.boxed(), self.runtimes.workers.handle());
+    }
+
+    /// Starts the node's job runner, and makes it available to the modules and to the admin API.
+    fn run_jobs(&mut self, cluster: &Cluster, runnables: &BTreeMap<ModuleName, ModuleRuntime>) -> Arc<JobRunner> {
+        let modules = &self.modules;
+        let runner = JobRunner::new(RunnerParts {
+            store: Arc::clone(&self.storage.job_store),
+            has_store: self.storage.store.is_some(),
+            uses_jobs: self.app.modules.iter().any(Module::uses_jobs),
+            routes: Arc::clone(&modules.methods),
+            policy: Arc::new(DeliveryPolicy::new(self.settings, modules.deliveries.clone())),
+            clock: cluster.log.clock().clone(),
+            process: LocalProcess { me: cluster.me.clone(), silent: cluster.log.silent() },
+            states: cluster.log.state(),
+            table: Arc::clone(&modules.table),
+            topics: Arc::clone(&self.topics),
+            supervisors: modules.info.modules.iter().map(|module| Arc::clone(&module.supervisor)).collect(),
+        });
+        for module in runnables.values() {
+            module.shared.insert(Arc::clone(&runner));
         }
+        modules.info.jobs.get_or_init(|| Arc::clone(&runner));
+        self.tasks.spawn_on(jobs::run(Arc::clone(&runner)).boxed(), self.runtimes.workers.handle());
+        runner
     }
 
     fn driver_deps(&self, cluster: &Cluster, resources: Resources) -> DriverDeps {

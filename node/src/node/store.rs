@@ -28,6 +28,8 @@ pub(super) struct StorageBackends {
     pub(super) database: Arc<StoreDatabase>,
     /// The durable store, or `None` if no module uses it.
     pub(super) store: Option<Arc<NodeStore>>,
+    /// The same store, even if no module uses it. A module can register a cron job at any time.
+    pub(super) job_store: Arc<NodeStore>,
     /// The lock on the node's name, if the database is a file.
     pub(super) name_lock: Option<File>,
 }
@@ -40,12 +42,12 @@ impl StorageBackends {
     /// same SQLite file has this node's name.
     pub(super) fn new(app: &App, configuration: &Configuration) -> Result<Self, StartError> {
         let settings = &configuration.settings;
-        let durable = app.modules.iter().find(|module| module.uses_store());
+        let durable = app.modules.iter().find(|module| module.uses_store() || module.uses_jobs());
         let mut url = settings.store.url.expose();
         // Replicas of an application that only has a database for itself should not turn into a cluster unasked.
         let is_implicit = configuration.origin("store.url").ends_with("DATABASE_URL");
-        let is_needed =
-            settings.cluster.secret().is_some() || app.modules.iter().any(|it| it.class() == StateClass::Durable);
+        let is_needed = settings.cluster.secret().is_some()
+            || app.modules.iter().any(|it| it.class() == StateClass::Durable || it.uses_jobs());
         if url.is_empty() || (is_implicit && !is_needed) {
             url = store_url::IN_MEMORY;
         }
@@ -53,8 +55,9 @@ impl StorageBackends {
             && settings.store.url.expose().is_empty()
         {
             return Err(StartError::Store(format!(
-                "module `{}` is durable, but `store.url` is not set (in tests, use `store.url = \"sqlite::memory:\"`)",
-                module.name
+                "module `{}` {}, but `store.url` is not set (in tests, use `store.url = \"sqlite::memory:\"`)",
+                module.name,
+                if module.uses_store() { "is durable" } else { "uses jobs" }
             )));
         }
         let (location, file) =
@@ -62,8 +65,8 @@ impl StorageBackends {
         let name_lock = file.map(|file| lock_name(&file, &settings.node.name)).transpose()?;
         let timeout = settings.store.timeout.get();
         let database = Arc::new(StoreDatabase::new(location, timeout, Arc::clone(&app.store_faults)));
-        let store = durable.map(|_| Arc::new(NodeStore::new(Arc::clone(&database), settings)));
-        Ok(Self { database, store, name_lock })
+        let job_store = Arc::new(NodeStore::new(Arc::clone(&database), settings));
+        Ok(Self { database, store: durable.map(|_| Arc::clone(&job_store)), job_store, name_lock })
     }
 }
 

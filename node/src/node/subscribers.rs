@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use indexmap::{IndexMap, IndexSet};
+use indexmap::IndexMap;
 use outpost_call::call::{
     channel::DeclaredCalls,
     shard::key_field::{KeyReader, ShardLookup},
 };
 use outpost_core::config::SchemaName;
 use outpost_entity::delivery::routes::OutboxRoutes;
+use outpost_module::delivery::routes::MethodRoutes;
 use outpost_proto::{admin::v1::Subscriber, id::ModuleName, options};
 
 use super::app::App;
@@ -18,13 +19,8 @@ use crate::module::{Module, program::Program};
 fn all(app: &App) -> Vec<Subscriber> {
     let mut found = Vec::new();
     for module in &app.modules {
-        for service in &module.services {
-            let set = module.descriptors_of(service);
-            // Invalid descriptors are reported at startup, so they can be skipped here.
-            let subscriptions = set.and_then(|set| options::subscriptions(set, service).ok());
-            for (event, method) in subscriptions.into_iter().flatten() {
-                found.push(Subscriber { event, module: module.name.clone(), method });
-            }
+        for (event, method) in module.subscriptions() {
+            found.push(Subscriber { event, module: module.name.clone(), method });
         }
     }
     found
@@ -60,11 +56,33 @@ pub(crate) fn unmatched_events(app: &App) -> Vec<String> {
     texts
 }
 
+/// Returns what a node needs to know about the program's methods in order to store calls to them.
+pub(super) fn method_routes(app: &App) -> MethodRoutes {
+    let mut routes = MethodRoutes::default();
+    for module in &app.modules {
+        for service in &module.services {
+            routes.receivers.insert(service.clone(), module.name.clone());
+            // Invalid descriptors are reported at startup, so they can be skipped here.
+            let Some(set) = module.descriptors_of(service) else { continue };
+            if module.has_durable_entities() {
+                routes.transactional.extend(options::entity_writers(set, service).unwrap_or_default());
+            }
+            if let Ok(Some(fallback)) = options::reply_fallback(set, service) {
+                routes.reply_fallbacks.insert(service.clone(), fallback);
+            }
+        }
+        routes.keys.extend(key_readers(module));
+        routes.queues.extend(module.queues.iter().map(|queue| (queue.method.clone(), Arc::clone(queue))));
+    }
+    routes
+}
+
 /// Returns the outbox routes for `module`, or `None` if it neither sends nor dispatches outbox entries.
 pub(super) fn routes(
     module: &Module,
     app: &App,
     program: &Program,
+    methods: &Arc<MethodRoutes>,
     postgres_schema: Option<&SchemaName>,
 ) -> Option<OutboxRoutes> {
     let (sender, name) = find_module(app, program, module.delivers_for.as_ref().unwrap_or(&module.name))?;
@@ -76,41 +94,16 @@ pub(super) fn routes(
         subscribers.entry(event).or_default().push(method);
     }
     let dispatcher = app.modules.iter().find(|module| module.delivers_for.as_ref() == Some(&sender.name));
-    let mut receivers = IndexMap::new();
-    let mut keys = IndexMap::new();
     let mut event_adapters = IndexMap::new();
-    let mut transactional = IndexSet::new();
-    let mut reply_fallbacks = IndexMap::new();
-    for module in &app.modules {
-        for service in &module.services {
-            receivers.insert(service.clone(), module.name.clone());
-            // Invalid descriptors are reported at startup, so they can be skipped here.
-            let Some(set) = module.descriptors_of(service) else { continue };
-            if module.has_durable_entities() {
-                transactional.extend(options::entity_writers(set, service).unwrap_or_default());
-            }
-            if module.name == sender.name
-                && let Ok(Some(fallback)) = options::reply_fallback(set, service)
-            {
-                reply_fallbacks.insert(service.clone(), fallback);
-            }
-        }
-        keys.extend(key_readers(module));
-        for method in module.rust_methods() {
-            event_adapters.extend(method.subscription.map(|it| (method.path.to_owned(), it.to_request)));
-        }
+    for method in app.modules.iter().flat_map(Module::rust_methods) {
+        event_adapters.extend(method.subscription.map(|it| (method.path.to_owned(), it.to_request)));
     }
-    let queues = app.modules.iter().flat_map(|module| &module.queues);
     Some(OutboxRoutes {
         sender: Arc::new(DeclaredCalls { module: name.clone(), calls: program.calls[name].clone() }),
         dispatcher: find_module(app, program, &dispatcher.unwrap_or(sender).name)?.1.clone(),
         subscribers,
         event_adapters,
-        receivers,
-        keys,
-        queues: queues.map(|queue| (queue.method.clone(), Arc::clone(queue))).collect(),
-        transactional,
-        reply_fallbacks,
+        methods: Arc::clone(methods),
         postgres_schema: postgres_schema.cloned(),
     })
 }

@@ -8,7 +8,7 @@ use std::{
 use outpost_module::ServiceSet;
 use parking_lot::Mutex;
 
-use super::App;
+use super::{App, Node};
 use crate::module::Module;
 pub use outpost_core::machine::NetworkSwitch;
 pub use outpost_module::factory::NoServices;
@@ -51,6 +51,11 @@ pub fn set_initial_nodes(app: &mut App, count: usize) {
 pub fn clear_entity_defaults(mut module: Module) -> Module {
     module.clear_entity_defaults();
     module
+}
+
+/// Brings the node's view of the cluster's jobs up to date.
+pub async fn settle_jobs(node: &Node) {
+    outpost_module::jobs::settle(&node.jobs).await;
 }
 
 /// Forces local calls to be encoded and decoded as if they were remote.

@@ -120,7 +120,7 @@ impl Depot for DepotService {
 
     async fn submit(&self, request: Request<Parcel>) -> Result<Response<()>, Status> {
         let parcel = request.into_inner();
-        self.jobs.enqueue(DepotCall::run_job(&parcel)).await?;
+        self.jobs.enqueue_unique(&parcel.id.to_string(), DepotCall::run_job(&parcel)).await?;
         reply_checks::enqueued(parcel.id);
         Ok(Response::new(()))
     }
@@ -128,8 +128,11 @@ impl Depot for DepotService {
     async fn run_job(&self, request: Request<Parcel>) -> Result<Response<()>, Status> {
         let parcel = request.into_inner();
         let _running = RunningJob::start();
+        let attempt = WatchedAttempt::start(parcel.id);
         parcel.work().await;
-        fail_occasionally()?;
+        let result = fail_occasionally();
+        attempt.end(result.is_err());
+        result?;
         reply_checks::ran(parcel.id);
         Ok(Response::new(()))
     }

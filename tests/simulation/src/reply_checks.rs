@@ -13,9 +13,8 @@ use outpost::simulation::{self, EntryStatus, SafetyRule};
 use serde::{Deserialize, Serialize};
 
 pub(crate) const COURIER: &str = "courier";
-/// The built-in module that stores the jobs and enforces their limit.
-pub(crate) const QUEUES: &str = "outpost-queues";
 pub(crate) const JOB_CONCURRENCY: u32 = 2;
+const PENDING_STATES: [&str; 3] = ["scheduled", "ready", "running"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Ending {
@@ -138,7 +137,7 @@ pub(crate) fn stats() -> ReplyStats {
 pub(crate) struct RunningJob(());
 
 impl RunningJob {
-    /// Checks the limit, or returns `None` during fault injection, when a paused node can outlive its permits.
+    /// Checks the limit, or returns `None` during fault injection, when a paused node can outlive its claims.
     pub(crate) fn start() -> Option<Self> {
         HISTORY.with_borrow_mut(|history| {
             if !history.is_calm {
@@ -245,22 +244,28 @@ fn check_sender(key: &[u8], logbook: &Logbook, entries: usize) {
     }
 }
 
-/// Returns the number of pending calls, replies and jobs of a module that no dead letter could be blocking.
+/// Returns the number of pending calls and replies of a module that no dead letter could be blocking.
 fn deliverable(module: &str) -> usize {
     let outbox = simulation::stored_outbox(module);
     outbox.values().filter(|entries| !entries.contains(&EntryStatus::DeadLetter)).map(Vec::len).sum()
 }
 
+fn count_jobs(states: &[&str]) -> usize {
+    let jobs = simulation::stored_jobs();
+    states.iter().filter_map(|state| jobs.get(*state)).sum()
+}
+
 /// Returns `true` if every call, reply and job has been delivered or may be blocked by a dead letter.
 pub(crate) fn is_delivered() -> bool {
-    deliverable(COURIER) == 0 && deliverable(QUEUES) == 0
+    deliverable(COURIER) == 0 && count_jobs(&PENDING_STATES) == 0
 }
 
 /// Checks that no call is still waiting for its reply, and that every enqueued job ran.
 pub(crate) fn last_check(is_rollback_unnoticed: bool) {
     // A sender only looks for undone deliveries if it knows about the rollback.
     if !is_delivered() && !is_rollback_unnoticed {
-        let text = format!("{} calls or replies and {} jobs are pending", deliverable(COURIER), deliverable(QUEUES));
+        let text =
+            format!("{} calls or replies and {} jobs are pending", deliverable(COURIER), count_jobs(&PENDING_STATES));
         return violation("INV-25, stuck", text);
     }
     HISTORY.with_borrow_mut(|history| {
@@ -270,7 +275,7 @@ pub(crate) fn last_check(is_rollback_unnoticed: bool) {
         let recent = history.enqueued.range(history.last_id_at_rollback + 1..);
         let missing: Vec<&u64> = recent.filter(|id| !history.ran.contains(id)).collect();
         // A job becomes a dead letter if it is interrupted by three crashes.
-        if missing.len() > simulation::stored_outbox(QUEUES).values().map(Vec::len).sum() {
+        if missing.len() > count_jobs(&PENDING_STATES) + count_jobs(&["dead-letter"]) {
             violation("jobs run", format!("jobs {missing:?} were enqueued, but never ran"));
         }
     });

@@ -28,7 +28,7 @@ use crate::{
     clients::{self, ClientControl, ClientStrategy},
     indexes::{self, KEYS, List},
     machine::{MachineEnv, turn},
-    reply_checks::{COURIER, QUEUES},
+    reply_checks::COURIER,
     status::{self, Target},
     v1::{
         KeyedEntry, Listed, Pushed,
@@ -88,7 +88,7 @@ pub fn modules() -> [Module; 2] {
 /// Returns `true` if `name` refers to a module with entities or to one of its shards.
 #[must_use]
 pub fn has_keys(name: &str) -> bool {
-    [TALLY, VAULT, COURIER, QUEUES].iter().any(|module| name.starts_with(module))
+    [TALLY, VAULT, COURIER].iter().any(|module| name.starts_with(module))
 }
 
 /// A guard that tracks a running method.

@@ -4,12 +4,13 @@ import { fetchJson, followEvents, logIn } from "./api.js";
 import { clusterPage } from "./cluster.js";
 import { entitiesPage, entityPage } from "./entities.js";
 import { graphPage } from "./graph.js";
+import { jobsPage } from "./jobs.js";
 import { modulePage } from "./module.js";
 import { queuesPage } from "./queues.js";
 import { events, h, patch } from "./view.js";
 
 const eventsPage = (all, matches) => [h("h1", {}, "Events"), events(all.filter((it) => matches(Object.values(it).join(" "))))];
-const PAGES = { cluster: clusterPage, graph: graphPage, module: modulePage, queues: queuesPage, events: eventsPage, entities: entitiesPage, entity: entityPage };
+const PAGES = { cluster: clusterPage, graph: graphPage, module: modulePage, queues: queuesPage, jobs: jobsPage, events: eventsPage, entities: entitiesPage, entity: entityPage };
 // Refresh interval in milliseconds.
 const REFRESH_INTERVAL = 1000;
 // A method's failed calls are read from the store, so they are refreshed less often.
@@ -36,7 +37,7 @@ function show(page, data, view) {
 // Loads and renders the current page. Returns `true` if the page must not be refreshed periodically.
 async function load(signal) {
   logIn();
-  const [, path = "cluster", search] = /^#(graph|queues|events|entities|(?:module|entities|entity)\/[\w-]+)(?:\?(.*))?$/.exec(location.hash) ?? [];
+  const [, path = "cluster", search] = /^#(graph|queues|jobs|events|entities|(?:module|entities|entity)\/[\w-]+)(?:\?(.*))?$/.exec(location.hash) ?? [];
   const [name, module] = path.split("/");
   const query = new URLSearchParams(search);
   const isStored = name.startsWith("entit");
@@ -56,7 +57,7 @@ async function watch() {
   controller.abort();
   const { signal } = (controller = new AbortController());
   while (!signal.aborted && !document.hidden && freeze.ariaPressed !== "true") {
-    const interval = location.hash.startsWith("#queues?") ? STORE_REFRESH_INTERVAL : REFRESH_INTERVAL;
+    const interval = /^#(queues\?|jobs)/.test(location.hash) ? STORE_REFRESH_INTERVAL : REFRESH_INTERVAL;
     const period = new Promise((resolve) => setTimeout((refresh = resolve), interval));
     const isFinal = await load(signal).catch(({ message }) => {
       if (!signal.aborted) Object.assign(error, { hidden: false, textContent: `Failed to refresh: ${message}` });
@@ -70,6 +71,7 @@ const KEYS = {
   c: () => location.assign("#cluster"),
   g: () => location.assign("#graph"),
   q: () => location.assign("#queues"),
+  j: () => location.assign("#jobs"),
   e: () => location.assign("#events"),
   n: () => location.assign("#entities"),
   f: () => freeze.click(),

@@ -1,6 +1,7 @@
 // The queues page: pending calls by method, the failed calls to one method, and the actions that apply to them.
 
 import { fetchJson } from "./api.js";
+import { jobLink } from "./jobs.js";
 import { count, h, link, patch, problems, quiet, seconds, state, table, time, whole } from "./view.js";
 
 const dialog = document.querySelector("dialog");
@@ -76,13 +77,11 @@ function failedCalls(failed, view) {
   if (failed.problem) return h("p", { class: "bad lines" }, failed.is_denied && "You don't have permission to list these calls. ", failed.problem);
   const method = view.query.get("method");
   const sender = (it) => it.shard.split("/")[0];
-  // Enqueued calls are held by a built-in module, whose name and keys mean nothing to the application.
-  const isEnqueued = (it) => sender(it) === "outpost-queues";
   // An empty key would select the calls from all entities.
-  const actions = (it) => it.is_dead_letter && it.key && !isEnqueued(it) && deadLetterActions({ method, module: sender(it), key: it.key }, `from ${it.key}`, view);
+  const actions = (it) => it.is_dead_letter && it.key && deadLetterActions({ method, module: sender(it), key: it.key }, `from ${it.key}`, view);
   const columns = [
     ["Due", (it) => time(it.due_ms)],
-    ["Sender", (it) => (isEnqueued(it) ? "(enqueued)" : link(sender(it)))],
+    ["Sender or job", (it) => (it.kind === "job" ? jobLink(it.name) : link(sender(it)))],
     ["Key", (it) => h("span", { class: "data" }, it.key || "–")],
     ["State", (it) => (it.is_dead_letter ? state("failed", "dead letter") : state("retrying"))],
     ["Attempts", (it) => it.attempts, "number"],

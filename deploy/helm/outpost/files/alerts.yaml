@@ -122,7 +122,7 @@ groups:
             Module {{ $labels.module }} has dead-lettered {{ $labels.kind }} deliveries that must be retried or
             discarded manually. Run `outpost delivery list {{ $labels.module }} --dead-letters` to see the errors.
       - alert: OutpostDeliveryLagHigh
-        expr: max by (job, namespace, module, kind, target) (outpost_deliveries_lag_seconds{kind!="job"}) > 60
+        expr: max by (job, namespace, module, kind, target) (outpost_deliveries_lag_seconds{kind!="cron"}) > 60
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -131,7 +131,7 @@ groups:
             The oldest {{ $labels.kind }} delivery for module {{ $labels.module }} is more than 1 minute overdue. The
             receiver may be failing, unavailable or too slow. Run `outpost delivery list` to see the most recent error.
       - alert: OutpostJobFailing
-        expr: max by (job, namespace, module, target) (outpost_deliveries_lag_seconds{kind="job"}) > 60
+        expr: max by (job, namespace, module, target) (outpost_deliveries_lag_seconds{kind="cron"}) > 60
         for: 2m
         labels: {severity: warning}
         annotations:

@@ -1,9 +1,9 @@
-//! Reliable delivery of deferred calls: events, one-way calls and their replies, reminders and cron jobs.
+//! Reliable delivery of deferred calls: events, one-way calls and their replies, reminders and jobs.
 //!
 //! ```text
 //! events:    next outbox entry ─┐                 ┌─ delivered
 //! reminders: next due reminder ─┼─▶ one attempt ──┼─ failed: retried with backoff, eventually dead-lettered
-//! jobs:      next due run ──────┘                 └─ postponed: never reached the method, so it is not counted
+//! jobs:      next claimed job ──┘                 └─ postponed: never reached the method, so it is not counted
 //! ```
 //!
 //! Each source is only responsible for choosing the next due delivery and persisting its
@@ -16,11 +16,10 @@
 pub mod call;
 pub(crate) mod events;
 pub(crate) mod job_queue;
+pub(crate) mod new_job;
 pub(crate) mod outbox;
 pub mod queue;
-pub mod queues_module;
 pub mod reminders;
 pub mod reply;
 pub mod routes;
 pub mod sample;
-pub(crate) mod throttle;

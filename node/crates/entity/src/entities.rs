@@ -27,8 +27,8 @@ use crate::{
 /// A factory parameter with everything that is needed to start an `EntityRuntime` for entities of type `T`.
 pub struct EntitySetup<T>(RuntimeParts, PhantomData<fn() -> T>);
 
-/// A factory parameter for the built-in modules that store calls, but have no entities of their own.
-pub struct CallStore(pub(super) Opaque<EntityRuntime>);
+/// A factory parameter for the built-in modules that deliver stored calls, but have no entities of their own.
+pub struct CallStore(());
 
 /// The parts of [`EntitySetup`] that don't depend on the state type.
 struct RuntimeParts {
@@ -83,7 +83,9 @@ impl Parameter for CallStore {
     }
 
     fn take(inputs: &mut FactoryInputs) -> Self {
-        Self(RuntimeParts::take(inputs).start().into())
+        // The runtime belongs to the tasks and hooks that it registers.
+        drop(RuntimeParts::take(inputs).start());
+        Self(())
     }
 }
 

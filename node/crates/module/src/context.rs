@@ -16,7 +16,7 @@ use outpost_call::{
     call::channel::Channel, context::trace::root, host::deliveries::DeliverySources, supervision::Supervisor,
 };
 use outpost_core::{BoxError, debug_fields, machine::ClusterClock};
-use outpost_placement::{Command, OwnershipClaim, State};
+use outpost_placement::{OwnershipClaim, State};
 use outpost_proto::{
     id::{Epoch, Incarnation, ModuleName},
     shard::HashRange,
@@ -144,7 +144,7 @@ impl Context {
     /// This is meant for diagnostics. A module can move at any time, so its behavior should not depend on the name.
     #[must_use]
     pub fn node(&self) -> &str {
-        self.ownership.0.proposer.as_ref().map_or("detached", |proposer| proposer.me.node.as_str())
+        self.ownership.0.process.as_ref().map_or("detached", |process| process.me.node.as_str())
     }
 
     /// Returns this instance's ownership epoch, or 0 if it has not started serving yet.
@@ -401,31 +401,24 @@ struct OwnershipState {
     /// The ID that represents this process in fencing tokens.
     holder: String,
     state: watch::Receiver<Arc<State>>,
-    /// Handle for proposing commands to the placement log. `None` in a detached context.
-    proposer: Option<Proposer>,
+    /// `None` in a detached context.
+    process: Option<LocalProcess>,
     hooks: Mutex<Vec<ActivationHook>>,
     has_application_hooks: AtomicBool,
-    /// Names of the jobs registered by this instance.
+    /// Names of the cron jobs registered by this instance.
     jobs: Mutex<Vec<&'static str>>,
     deliveries: DeliverySources,
 }
 
 debug_fields!(OwnershipState { epoch });
 
-/// A handle to this node's membership in the cluster, through which it proposes commands to the placement log.
-#[derive(Clone)]
-pub struct Proposer {
+/// This process's identity in the cluster, and its view of the others' leases.
+#[derive(Debug, Clone)]
+pub struct LocalProcess {
     pub me: Incarnation,
-    /// The proposal function. The reference is weak because a context can outlive its node and must not keep the log
-    /// running.
-    pub propose: std::sync::Weak<ProposeFn>,
     /// The processes whose leases have run out.
     pub silent: watch::Receiver<BTreeSet<Incarnation>>,
 }
-
-/// A function that proposes a command to the placement log, returning the entry's index if the command is known to have
-/// taken effect.
-pub type ProposeFn = dyn Fn(Command) -> BoxFuture<'static, Option<u64>> + Send + Sync;
 
 type ActivationHook = Arc<dyn Fn(u64) -> HookFuture + Send + Sync>;
 
@@ -438,9 +431,9 @@ impl Default for Ownership {
 }
 
 impl Ownership {
-    pub fn new(module: &ModuleName, proposer: Option<Proposer>, state: watch::Receiver<Arc<State>>) -> Self {
-        let holder = match &proposer {
-            Some(Proposer { me, .. }) => format!("{}@{}", me.node, me.generation),
+    pub fn new(module: &ModuleName, process: Option<LocalProcess>, state: watch::Receiver<Arc<State>>) -> Self {
+        let holder = match &process {
+            Some(LocalProcess { me, .. }) => format!("{}@{}", me.node, me.generation),
             None => "detached".to_owned(),
         };
         let claim = Mutex::new(state.borrow().claim(module));
@@ -450,7 +443,7 @@ impl Ownership {
             claim,
             holder,
             state,
-            proposer,
+            process,
             hooks: Mutex::default(),
             has_application_hooks: AtomicBool::new(false),
             jobs: Mutex::default(),
@@ -458,8 +451,8 @@ impl Ownership {
         }))
     }
 
-    pub fn proposer(&self) -> Option<Proposer> {
-        self.0.proposer.clone()
+    pub fn process(&self) -> Option<LocalProcess> {
+        self.0.process.clone()
     }
 
     /// Registers a job name. Returns `false` if the instance already has a job with that name.

@@ -62,6 +62,9 @@ pub struct Requirements {
     /// Whether the module makes one-way calls.
     #[doc(hidden)]
     pub sends: bool,
+    /// Whether the module enqueues jobs, or writes or reads their output.
+    #[doc(hidden)]
+    pub uses_jobs: bool,
     /// The state type of each `Queries` parameter.
     #[doc(hidden)]
     pub queried: Vec<StateType>,
@@ -112,7 +115,7 @@ pub struct FactoryInputs {
 /// A type that can be used as a factory parameter.
 ///
 /// This trait is implemented for generated handles, [`Config`], [`State`], `Outbox`,
-/// `Topic`, `JobQueue`, `Queries`,
+/// `Topic`, `JobQueue`, `JobOutput`, `Queries`,
 /// `PrefixDeleter`, [`Broadcast`], [`Resource`] and [`Context`]. To take a struct of them, derive `Dependencies`.
 ///
 /// `S` is the source that the parameter is extracted from. Functions passed to `App::provide`
@@ -123,8 +126,8 @@ pub struct FactoryInputs {
     label = "this function takes a `{Self}`",
     note = "a module factory can take generated handles (such as `CartHandle`), `outpost::Config<T>`, \
          `outpost::State<T>` where `T: Snapshot`, `outpost::Outbox<H>`, `outpost::Topic<M>`, \
-         `outpost::JobQueue<H>`, `outpost::Queries<T>`, `outpost::PrefixDeleter`, `outpost::Broadcast<M>`, \
-         `outpost::Resource<T>`, `outpost::Context`, and structs that derive `outpost::Dependencies`",
+         `outpost::JobQueue<H>`, `outpost::JobOutput<T>`, `outpost::Queries<T>`, `outpost::PrefixDeleter`, \
+         `outpost::Broadcast<M>`, `outpost::Resource<T>`, `outpost::Context`, and structs that derive `outpost::Dependencies`",
     note = "the `T` of a `Config<T>` must implement `Clone`, `Serialize` and `Deserialize`",
     note = "the `M` of a `Topic<M>` or a `Broadcast<M>` must derive `outpost::Event`, or be a protobuf message",
     note = "a resource factory can take `Config<T>`, `Resource<T>` or `Metrics`, and a command can take `Resource<T>` or \

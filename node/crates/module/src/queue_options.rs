@@ -4,24 +4,21 @@ use std::{sync::Arc, time::Duration};
 
 use outpost_core::debug_fields;
 use outpost_proto::shard::Key;
+use serde::{Deserialize, Serialize};
 
-/// Name of the built-in module that stores enqueued calls and enforces limits.
-pub const QUEUES_MODULE: &str = "outpost-queues";
-/// Upper bound on the default [margin](Rate::margin) of a rate.
-///
-/// An attempt waits for its receiver for half of the margin, and most moves complete within 200 ms. Giving up sooner
-/// would waste a permit, which is expensive at a slow rate.
-const MAX_DEFAULT_MARGIN: Duration = Duration::from_millis(400);
+/// How long finished jobs are kept by default.
+pub(crate) const DEFAULT_RETENTION: Duration = Duration::from_secs(24 * 3600);
+/// A finished job has to outlast any retry of the commit that enqueued it, which would otherwise insert it again.
+const MIN_RETENTION: Duration = Duration::from_secs(60);
+/// Maximum length of a queue key, in bytes. The rest of a longer key is replaced by its hash.
+const MAX_KEY_LEN: usize = 512;
 
-/// A limit on how often a method is called, for use with `Queue::rate`.
+/// A limit on how often jobs start, for use with `Queue::rate`.
 ///
-/// Calls are spread evenly, and no period contains more of them than the rate allows, so you can use a provider's quota
-/// as it is. This holds as long as the time that calls take to arrive varies by less than the
-/// [margin](Rate::margin), which costs some throughput: a limit of 100 calls per second sustains 87.
+/// No more than the given number of attempts, plus the [burst](Rate::burst) if there is one, start in any period.
 ///
-/// The state of a rate limit is kept in memory. When the `outpost-queues` module starts or moves, it assumes that the
-/// limit has just been reached. For rates below one call per second, it lets the next call start after a second, which
-/// can exceed the limit once.
+/// Without a burst, attempts are spread evenly and slightly slower than allowed, so that they are still within a
+/// provider's quota when they arrive: a limit of 100 per second sustains 87.
 ///
 /// # Examples
 ///
@@ -31,68 +28,39 @@ const MAX_DEFAULT_MARGIN: Duration = Duration::from_millis(400);
 /// let smooth = Rate::per_second(100);
 /// let bursty = Rate::per_hour(5_000).burst(50);
 /// ```
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[must_use]
 pub struct Rate {
-    #[doc(hidden)]
-    pub calls: u32,
-    #[doc(hidden)]
-    pub period: Duration,
-    burst: Option<u32>,
-    margin: Option<Duration>,
+    pub(crate) calls: u32,
+    pub(crate) period: Duration,
+    pub(crate) burst: Option<u32>,
 }
 
 impl Rate {
-    /// Allows `calls` calls in each `period`.
+    /// Allows `calls` attempts in each `period`.
     pub const fn new(calls: u32, period: Duration) -> Self {
-        Self { calls, period, burst: None, margin: None }
+        Self { calls, period, burst: None }
     }
 
-    /// Allows `calls` calls per second.
+    /// Allows `calls` attempts per second.
     pub const fn per_second(calls: u32) -> Self {
         Self::new(calls, Duration::from_secs(1))
     }
 
-    /// Allows `calls` calls per minute.
+    /// Allows `calls` attempts per minute.
     pub const fn per_minute(calls: u32) -> Self {
         Self::new(calls, Duration::from_secs(60))
     }
 
-    /// Allows `calls` calls per hour.
+    /// Allows `calls` attempts per hour.
     pub const fn per_hour(calls: u32) -> Self {
         Self::new(calls, Duration::from_secs(3600))
     }
 
-    /// Turns the limit into a token bucket, which lets this many calls start in quick succession after an idle period.
-    ///
-    /// The full rate is then sustained, and a period can contain up to one burst more than the rate allows.
+    /// Turns the limit into a token bucket, which sustains the full rate and lets this many attempts start at once after
+    /// an idle period.
     pub const fn burst(self, calls: u32) -> Self {
         Self { burst: Some(calls), ..self }
-    }
-
-    /// Sets how much later than the others a call can arrive without the limit being exceeded.
-    ///
-    /// Defaults to a tenth of the period, but at most 400 ms. Raise it if a provider still rejects calls,
-    /// for example on a busy node or a slow network. A rate with a [burst](Rate::burst) delays part of the burst instead
-    /// of lowering its throughput, so its margin is at most half of the time in which the burst would normally be spent.
-    pub const fn margin(self, margin: Duration) -> Self {
-        Self { margin: Some(margin), ..self }
-    }
-
-    /// Returns the [margin](Rate::margin) that is in effect.
-    #[doc(hidden)]
-    pub fn effective_margin(self) -> Duration {
-        let margin = self.margin.unwrap_or(MAX_DEFAULT_MARGIN.min(self.period / 10));
-        match self.burst_time() {
-            Some(burst_time) => margin.min(burst_time / 2),
-            None => margin,
-        }
-    }
-
-    /// Returns the time between the first and the last call of a burst if the calls were spaced evenly.
-    #[doc(hidden)]
-    pub fn burst_time(self) -> Option<Duration> {
-        Some((self.period / self.calls).saturating_mul(self.burst? - 1))
     }
 
     fn is_valid(self) -> bool {
@@ -100,11 +68,54 @@ impl Rate {
     }
 }
 
-/// The limits for all calls to a method, or for the calls with one key.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct CallLimits {
+/// The concurrency and rate limits of one key, for use with `JobQueue::set_limits`.
+///
+/// # Examples
+///
+/// ```
+/// use outpost::{JobLimits, Rate};
+///
+/// let premium = JobLimits::new().concurrency(20).rate(Rate::per_second(50));
+/// ```
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[must_use]
+pub struct JobLimits {
+    #[doc(hidden)]
     pub concurrency: Option<u32>,
+    #[doc(hidden)]
     pub rate: Option<Rate>,
+}
+
+impl JobLimits {
+    /// Creates a value that leaves both limits as the queue declares them.
+    pub const fn new() -> Self {
+        Self { concurrency: None, rate: None }
+    }
+
+    /// Limits the number of attempts that run at the same time. With 0, the key's jobs wait.
+    pub const fn concurrency(self, attempts: u32) -> Self {
+        Self { concurrency: Some(attempts), ..self }
+    }
+
+    /// Limits how often attempts start.
+    pub const fn rate(self, rate: Rate) -> Self {
+        Self { rate: Some(rate), ..self }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rate_problem(self) -> Option<&'static str> {
+        let is_invalid = self.rate.is_some_and(|rate| !rate.is_valid());
+        is_invalid.then_some("the calls, period and burst of a rate must be greater than zero")
+    }
+}
+
+/// Returns the form in which a queue key is stored.
+pub fn stored_key(key: &[u8]) -> Vec<u8> {
+    if key.len() <= MAX_KEY_LEN {
+        return key.to_vec();
+    }
+    [&key[..MAX_KEY_LEN], blake3::hash(key).as_bytes()].concat()
 }
 
 /// Extracts the key from an encoded request, or returns `None` if that fails.
@@ -117,25 +128,27 @@ pub struct QueueOptions {
     pub max_attempts: Option<u32>,
     /// The first and the longest delay between two attempts.
     pub backoff: Option<(Duration, Duration)>,
-    pub limits: CallLimits,
+    pub limits: JobLimits,
     pub key: Option<QueueKeyFn>,
-    pub key_limits: CallLimits,
+    pub key_limits: JobLimits,
     /// The method whose limits also count the calls to this one.
     pub shared_with: Option<String>,
-    pub is_unordered: bool,
+    /// Whether the calls with one key run in order, or `None` if the queue doesn't say.
+    pub is_ordered: Option<bool>,
+    pub pauses_on_retry_after: bool,
+    pub retention: Option<Duration>,
 }
 
 debug_fields!(QueueOptions { method });
 
 impl QueueOptions {
-    /// Returns `true` if each attempt needs a permit from the built-in module.
-    pub fn has_limits(&self) -> bool {
-        self.limits != CallLimits::default() || self.key_limits != CallLimits::default()
+    fn has_limits(&self) -> bool {
+        self.limits != JobLimits::default() || self.key_limits != JobLimits::default()
     }
 
-    /// Returns the smallest margin of the method's rates, or `None` if it has no rate.
-    pub fn rate_margin(&self) -> Option<Duration> {
-        self.limits.rate.into_iter().chain(self.key_limits.rate).map(Rate::effective_margin).min()
+    /// Returns `true` if whether a call may start depends on the method's other calls, from any sender.
+    pub fn is_limited(&self) -> bool {
+        self.has_limits() || self.key.is_some() || self.is_ordered == Some(true) || self.pauses_on_retry_after
     }
 
     /// Returns the method that the limits belong to.
@@ -173,24 +186,20 @@ impl QueueOptions {
     }
 
     /// Returns the key of an encoded request. Requests without one share the empty key.
-    pub fn key_of(&self, request: &[u8]) -> Key {
-        self.key.as_ref().and_then(|key| key(request)).unwrap_or_else(|| Key::new(""))
-    }
-
-    pub fn limits_concurrency(&self) -> bool {
-        self.limits.concurrency.is_some() || self.key_limits.concurrency.is_some()
+    pub fn key_of(&self, request: &[u8]) -> Vec<u8> {
+        self.key.as_ref().and_then(|key| key(request)).map_or_else(Vec::new, |key| stored_key(key.as_bytes()))
     }
 
     fn problem(&self) -> Option<&'static str> {
-        for CallLimits { concurrency, rate } in [self.limits, self.key_limits] {
-            if concurrency == Some(0) {
+        for limits in [self.limits, self.key_limits] {
+            if limits.concurrency == Some(0) {
                 return Some("a concurrency limit must be at least 1");
             }
-            if rate.is_some_and(|rate| !rate.is_valid()) {
-                return Some("the calls, period and burst of a rate must be greater than zero");
+            if let Some(problem) = limits.rate_problem() {
+                return Some(problem);
             }
         }
-        if self.key.is_none() && self.key_limits != CallLimits::default() {
+        if self.key.is_none() && self.key_limits != JobLimits::default() {
             Some("a per-key limit requires a key; add `.key(|request| ...)`")
         } else if self.timeout.is_some_and(|timeout| timeout.is_zero()) {
             Some("the timeout must be greater than zero")
@@ -198,14 +207,20 @@ impl QueueOptions {
             Some("`max_attempts` must be at least 1")
         } else if self.backoff.is_some_and(|(first, max)| first.is_zero() || first > max) {
             Some("the first backoff delay must be greater than zero, and must not exceed the maximum")
+        } else if self.retention.is_some_and(|retention| retention < MIN_RETENTION) {
+            Some("the retention must be at least one minute")
         } else {
             None
         }
     }
 }
 
-/// Validates the queues of a module that provides `services`.
-pub fn errors(queues: &[Arc<QueueOptions>], services: &[String]) -> Vec<(&'static str, String)> {
+/// Validates the queues of a module that provides `services`, and whose methods `subscribers` receive events.
+pub fn errors(
+    queues: &[Arc<QueueOptions>],
+    services: &[String],
+    subscribers: &[String],
+) -> Vec<(&'static str, String)> {
     let mut errors = Vec::new();
     for (index, queue) in queues.iter().enumerate() {
         let method = &queue.method;
@@ -214,6 +229,8 @@ pub fn errors(queues: &[Arc<QueueOptions>], services: &[String]) -> Vec<(&'stati
             Some("the method belongs to another module; declare the queue there")
         } else if queues[..index].iter().any(|earlier| earlier.method == *method) {
             Some("the method has two queues; merge them into one")
+        } else if queue.is_limited() && queue.is_ordered.is_none() && subscribers.contains(method) {
+            Some("a limit or a key changes the order of the method's events; add `.ordered()` or `.unordered()`")
         } else {
             queue.sharing_problem(&queues[..index]).or(queue.problem())
         };
@@ -222,23 +239,4 @@ pub fn errors(queues: &[Arc<QueueOptions>], services: &[String]) -> Vec<(&'stati
         }
     }
     errors
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn burst_caps_the_margin() {
-        for (rate, margin_ms) in [
-            (Rate::per_second(100), 100),
-            (Rate::per_minute(6_000), 400),
-            (Rate::per_minute(6_000).burst(10), 45),
-            (Rate::per_minute(6_000).burst(10).margin(Duration::from_secs(1)), 45),
-            (Rate::per_hour(10).burst(2), 400),
-            (Rate::per_hour(10).burst(1), 0),
-        ] {
-            assert_eq!(rate.effective_margin(), Duration::from_millis(margin_ms), "{rate:?}");
-        }
-    }
 }

@@ -14,6 +14,11 @@ impl SharedValues {
         self.0.lock().get().cloned()
     }
 
+    /// Adds a value that other modules share too.
+    pub fn insert<T: Send + Sync + 'static>(&self, value: Arc<T>) {
+        self.0.lock().insert(value);
+    }
+
     pub fn get_or_insert_with<T: Send + Sync + 'static>(&self, make: impl FnOnce() -> T) -> Arc<T> {
         Arc::clone(self.0.lock().get_or_insert_with(|| Arc::new(make())))
     }

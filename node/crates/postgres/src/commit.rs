@@ -8,21 +8,22 @@ use outpost_store::{
     batch::{CommitResult, EntityChange, IndexEdit, RowEdit, SkipReason, WriteBatch},
     engine::sql_time,
     entry::{EntryId, OutboxEntry, OutboxReport},
+    jobs::row::NewJob,
 };
 use tokio_postgres::{
     Client, Error, Row,
     types::{ToSql, Type},
 };
 
-use crate::function;
+use crate::{function, values::PgValue};
 
 /// The function arguments, in positional order.
 #[derive(Default)]
-struct CommitArguments<'a>(Vec<(Box<dyn ToSql + Send + Sync + 'a>, Type)>);
+struct CommitArguments<'a>(Vec<PgValue<'a>>);
 
 impl<'a> CommitArguments<'a> {
     fn add(&mut self, kind: Type, value: impl ToSql + Send + Sync + 'a) {
-        self.0.push((Box::new(value), kind));
+        self.0.push(PgValue::of(kind, value));
     }
 
     fn column<R, T: ToSql + Send + Sync + 'a>(&mut self, kind: Type, rows: &[R], value: impl Fn(&R) -> T) {
@@ -38,12 +39,29 @@ impl<'a> CommitArguments<'a> {
         self.column(Type::INT8_ARRAY, rows, |row| id(row).nonce);
     }
 
-    async fn call(&self, client: &Client, schema: &SchemaName, name: &str) -> Result<Row, Error> {
-        let parameters: Vec<(&(dyn ToSql + Sync), Type)> =
-            self.0.iter().map(|(value, kind)| (&**value as _, kind.clone())).collect();
+    /// Calls the function `name`, followed by `outpost_commit_jobs` if the batch needs it. `skipped` is the expression for
+    /// the changes that the first function has skipped.
+    async fn call(
+        mut self,
+        client: &Client,
+        schema: &SchemaName,
+        name: &str,
+        skipped: &str,
+        batch: &'a WriteBatch,
+    ) -> Result<Row, Error> {
+        let mut statement = function::call(schema, name, self.0.len());
+        if batch.changes_jobs() {
+            let first = self.0.len();
+            add_jobs(&mut self, batch);
+            let arguments = function::placeholders(first..self.0.len());
+            statement = format!(
+                "SELECT *, \"{schema}\".outpost_commit_jobs(_held, {skipped}, {arguments}) FROM ({statement}) AS result"
+            );
+        }
+        let parameters: Vec<_> = self.0.iter().map(PgValue::parameter).collect();
         // The server sends the result row before it commits. This method waits for the complete response, which
         // includes the commit.
-        client.query_typed_one(&function::call(schema, name, parameters.len()), &parameters).await
+        client.query_typed_one(&statement, &parameters).await
     }
 }
 
@@ -79,14 +97,14 @@ pub(crate) async fn run(client: &Client, schema: &SchemaName, batch: &WriteBatch
     add_changes(&mut arguments, batch);
     let (row, skipped) = if batch.only_writes_rows() {
         // This cheaper function takes the first arguments of the other one.
-        (arguments.call(client, schema, "outpost_commit_rows").await?, BTreeMap::new())
+        (arguments.call(client, schema, "outpost_commit_rows", "'{}'", batch).await?, BTreeMap::new())
     } else {
         add_responses(&mut arguments, batch);
         add_sent(&mut arguments, batch);
         add_edits(&mut arguments, batch);
         add_index_edits(&mut arguments, batch);
         add_collections(&mut arguments, batch);
-        let row = arguments.call(client, schema, "outpost_commit").await?;
+        let row = arguments.call(client, schema, "outpost_commit", "_duplicates || _rejected", batch).await?;
         let skipped = skipped_changes(&row)?;
         (row, skipped)
     };
@@ -116,7 +134,7 @@ fn add_changes<'a>(arguments: &mut CommitArguments<'a>, WriteBatch { fencing_tok
     let changes: Vec<&'a EntityChange> = changes.iter().map(|(_, change)| &**change).collect();
     arguments.column(Type::INT8_ARRAY, &changes, |it| i64::from(it.key.key_hash()));
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| it.key.as_bytes());
-    arguments.column(Type::INT8_ARRAY, &changes, version_column);
+    arguments.column(Type::INT8_ARRAY, &changes, |it| Some(it.row.as_ref()?.version));
     arguments.column(Type::TEXT_ARRAY, &changes, |it| Some(text(&it.row.as_ref()?.state)));
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| Some(&it.row.as_ref()?.reminders));
     arguments.column(Type::INT8_ARRAY, &changes, |it| it.reminder_count);
@@ -127,11 +145,6 @@ fn add_responses<'a>(arguments: &mut CommitArguments<'a>, batch: &'a WriteBatch)
     let changes: Vec<&'a EntityChange> = batch.changes.iter().map(|(_, change)| &**change).collect();
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| Some(&it.response.as_ref()?.call[..]));
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| it.response.as_ref()?.response.as_ref());
-}
-
-/// Returns `None` if the change deletes its entity. A version without a state leaves the entity unchanged.
-fn version_column(change: &&EntityChange) -> Option<i64> {
-    if change.keeps_row { Some(0) } else { Some(change.row.as_ref()?.version) }
 }
 
 fn add_sent<'a>(arguments: &mut CommitArguments<'a>, batch: &'a WriteBatch) {
@@ -167,6 +180,44 @@ fn add_edits<'a>(arguments: &mut CommitArguments<'a>, batch: &'a WriteBatch) {
     arguments.column(Type::INT8_ARRAY, &edits, |edit| edit.report.due_column());
     arguments.column(Type::TEXT_ARRAY, &edits, |edit| &edit.report.id.reply_to);
     arguments.column(Type::BYTEA_ARRAY, &edits, |edit| edit.report.reply_suffix());
+    arguments.column(Type::TEXT_ARRAY, &edits, |edit| &edit.report.id.job);
+}
+
+fn add_jobs<'a>(arguments: &mut CommitArguments<'a>, batch: &'a WriteBatch) {
+    let mut places = Vec::new();
+    let mut jobs: Vec<&'a NewJob> = Vec::new();
+    let mut cancelled = Vec::new();
+    for (index, (fencing_token, change)) in batch.changes.iter().enumerate() {
+        let place = (sql_index(*fencing_token), sql_index(index));
+        jobs.extend(&change.jobs);
+        places.resize(jobs.len(), place);
+        let module = batch.fencing_tokens[*fencing_token].shard.module();
+        cancelled.extend(change.cancelled_jobs.iter().map(|id| (place, id, module)));
+    }
+    jobs.extend(batch.jobs.iter().map(AsRef::as_ref));
+    places.resize(jobs.len(), (0, 0));
+
+    arguments.column(Type::INT8_ARRAY, &places, |(fencing_token, _)| *fencing_token);
+    arguments.column(Type::INT8_ARRAY, &places, |(_, change)| *change);
+    arguments.column(Type::TEXT_ARRAY, &jobs, |job| &job.id);
+    arguments.column(Type::INT8_ARRAY, &jobs, |job| job.nonce);
+    arguments.column(Type::INT8_ARRAY, &jobs, |job| i64::from(job.priority));
+    arguments.column(Type::INT8_ARRAY, &jobs, |job| sql_time(job.created_at));
+    arguments.column(Type::INT8_ARRAY, &jobs, |job| sql_time(job.due_at));
+    arguments.column(Type::INT8_ARRAY, &jobs, |job| job.deadline.map_or(0, sql_time));
+    arguments.column(Type::TEXT_ARRAY, &jobs, |job| job.initial_state().as_str());
+    arguments.column(Type::TEXT_ARRAY, &jobs, |job| &job.queue);
+    arguments.column(Type::BYTEA_ARRAY, &jobs, |job| &job.key);
+    arguments.column(Type::TEXT_ARRAY, &jobs, |job| &job.sender);
+    arguments.column(Type::BYTEA_ARRAY, &jobs, |job| &job.sender_key);
+    arguments.column(Type::BYTEA_ARRAY, &jobs, |job| &job.receiver_key);
+    arguments.column(Type::TEXT_ARRAY, &jobs, |job| &job.reply_to);
+    arguments.column(Type::BYTEA_ARRAY, &jobs, |job| job.encoded_payload());
+
+    arguments.column(Type::INT8_ARRAY, &cancelled, |((fencing_token, _), ..)| *fencing_token);
+    arguments.column(Type::INT8_ARRAY, &cancelled, |((_, change), ..)| *change);
+    arguments.column(Type::TEXT_ARRAY, &cancelled, |(_, id, _)| *id);
+    arguments.column(Type::TEXT_ARRAY, &cancelled, |(.., module)| *module);
 }
 
 /// A change along with its SQL array index and its module.

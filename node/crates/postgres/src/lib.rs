@@ -32,6 +32,7 @@ mod range_read;
 pub mod server;
 mod session;
 mod throttle;
+mod values;
 
 use std::{sync::Arc, time::Duration};
 
@@ -42,28 +43,23 @@ use outpost_store::{
     condition::StoreIdentity,
     dialect::Dialect,
     engine::{
-        ALLOCATE_BLOCK, Columns, EntityLookup, LookupResult, Statement, StatementKind, StoreEngine, StoreError,
-        StoreValue,
+        ALLOCATE_BLOCK, Columns, EntityLookup, LookupResult, SqlTransaction, Statement, StatementKind, StoreEngine,
+        StoreError, StoreValue,
     },
     pacing::Pace,
     placement_log::LogScript,
     range_read::{RangePage, RangeRead},
     schema::qualify,
 };
-use tokio_postgres::{
-    Client, Error, SimpleQueryMessage,
-    error::SqlState,
-    types::{ToSql, Type},
-};
+use tokio_postgres::{Client, Error, SimpleQueryMessage, error::SqlState, types::Type};
 
 use connections::{ConnectionPool, PipelinedConnection};
 use primary::Primary;
 pub use server::{PgServer, UrlError};
+use values::{PgParameter, PgValue, columns};
 
 /// Number of connections for scans and operator commands.
 const POOL_SIZE: usize = 4;
-
-type PgParameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 /// The PostgreSQL engine. Commits, loads and activations each have their own connection, so that they never wait for
 /// a scan.
@@ -145,11 +141,10 @@ impl PostgresEngine {
         Ok(result)
     }
 
-    async fn fetch(&self, client: &Client, statement: &Statement) -> Result<Vec<Columns>, Error> {
-        let Statement { sql, values, after, .. } = statement;
-        let sql = self.qualify(sql);
-        let rows = self.transaction(client, after.as_deref(), client.query_typed(&sql, &parameters(values))).await?;
-        rows.iter().map(columns).collect()
+    async fn fetch(&self, client: &Client, sql: &str, values: &[StoreValue]) -> Result<Vec<Columns>, Error> {
+        let values: Vec<PgValue<'_>> = values.iter().map(PgValue::new).collect();
+        let parameters: Vec<PgParameter<'_>> = values.iter().map(PgValue::parameter).collect();
+        client.query_typed(&self.qualify(sql), &parameters).await?.iter().map(columns).collect()
     }
 }
 
@@ -157,31 +152,6 @@ impl PostgresEngine {
 fn check(CommitMarker { store, writer, position, .. }: &CommitMarker) -> String {
     // The instance consists of hex digits, and the writer of a cluster ID and a node name, so neither needs escaping.
     format!("SELECT outpost_check('{}', '{writer}', {}, {})", store.instance, position.generation, position.batch)
-}
-
-fn parameters(values: &[StoreValue]) -> Vec<PgParameter<'_>> {
-    fn parameter(value: &StoreValue) -> PgParameter<'_> {
-        match value {
-            StoreValue::Null => (&None::<i64>, Type::INT8),
-            StoreValue::Number(number) => (number, Type::INT8),
-            StoreValue::Text(text) => (text, Type::TEXT),
-            StoreValue::Bytes(bytes) => (bytes, Type::BYTEA),
-        }
-    }
-    values.iter().map(parameter).collect()
-}
-
-fn columns(row: &tokio_postgres::Row) -> Result<Columns, Error> {
-    let mut values = Vec::with_capacity(row.len());
-    for (index, column) in row.columns().iter().enumerate() {
-        let value = match *column.type_() {
-            Type::INT8 => row.try_get::<_, Option<i64>>(index)?.map(StoreValue::Number),
-            Type::BYTEA => row.try_get::<_, Option<&[u8]>>(index)?.map(StoreValue::from),
-            _ => row.try_get::<_, Option<&str>>(index)?.map(|text| text.as_bytes().into()),
-        };
-        values.push(value.unwrap_or(StoreValue::Null));
-    }
-    Ok(Columns::new(values))
 }
 
 #[async_trait::async_trait]
@@ -263,16 +233,37 @@ impl StoreEngine for PostgresEngine {
         self.run(kind, async |client| client.batch_execute(&script).await).await
     }
 
-    async fn query(&self, statement: Statement) -> Result<Vec<Columns>, StoreError> {
-        self.run(statement.kind, async |client| self.fetch(client, &statement).await).await
+    async fn query(&self, Statement { sql, values, after, kind }: Statement) -> Result<Vec<Columns>, StoreError> {
+        let rows = self.run(kind, async |client| {
+            self.transaction(client, after.as_deref(), self.fetch(client, sql, &values)).await
+        });
+        rows.await
     }
 
     async fn update(&self, Statement { sql, values, after, .. }: Statement) -> Result<u64, StoreError> {
         let sql = &self.qualify(sql);
+        let values: Vec<PgValue<'_>> = values.iter().map(PgValue::new).collect();
+        let parameters: Vec<PgParameter<'_>> = values.iter().map(PgValue::parameter).collect();
         let updated = self.pool.run(async |client| {
-            self.transaction(client, after.as_deref(), client.execute_typed(sql, &parameters(&values))).await
+            self.transaction(client, after.as_deref(), client.execute_typed(sql, &parameters)).await
         });
         updated.await
+    }
+
+    async fn transact(
+        &self,
+        after: Arc<CommitMarker>,
+        transaction: SqlTransaction,
+    ) -> Result<Vec<Vec<Columns>>, StoreError> {
+        let results = self.pool.run(async |client| {
+            let mut statements = Vec::new();
+            for (sql, values) in &transaction.statements {
+                statements.push(self.fetch(client, sql, values));
+            }
+            let results = async { futures_util::future::join_all(statements).await.into_iter().collect() };
+            self.transaction(client, Some(&after), results).await
+        });
+        results.await
     }
 
     async fn coordinate(&self, LogScript { writes, read }: LogScript) -> Result<Vec<String>, StoreError> {

@@ -58,7 +58,7 @@ impl Scope {
                 Self::Read
             }
             // These are read-only, but they reveal entity keys, which are application data.
-            "Top" | "Deliveries" => Self::Operate,
+            "Top" | "Deliveries" | "Jobs" => Self::Operate,
             "Move" | "AbortMove" | "Scale" | "Pin" | "Unpin" | "Drain" | "Cordon" | "RunJob" => Self::Operate,
             _ => Self::Admin,
         }

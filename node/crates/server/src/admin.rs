@@ -10,6 +10,7 @@ mod entities;
 pub(crate) mod error;
 mod external;
 pub mod guard;
+mod jobs;
 mod pauses;
 mod prefixes;
 mod render;
@@ -24,9 +25,9 @@ use outpost_call::link::external::ExternalModules;
 use outpost_cluster::{LeaseView, ProposeError, view};
 use outpost_core::config::parse_external_address;
 use outpost_placement::{
-    Assignment, AssignmentChange, Command, Document, Format, Hosting, HostingKind, JobChange, KindName,
-    ModuleDeclaration, Move, MoveCause, Notice, OperatorRequest, OwnershipClaim, Pin, Proposal, Rejection,
-    ReplicaCount, Spec, State, StateClass, document, scheduler,
+    Assignment, AssignmentChange, Command, Document, Format, Hosting, HostingKind, KindName, ModuleDeclaration, Move,
+    MoveCause, Notice, OperatorRequest, OwnershipClaim, Pin, Proposal, Rejection, ReplicaCount, Spec, State,
+    StateClass, document, scheduler,
 };
 use outpost_proto::{
     admin::v1::{
@@ -429,7 +430,6 @@ fn audit_entry(command: &Command) -> (&'static str, String) {
         Command::Cordon { node, cordoned } => (if *cordoned { "cordon" } else { "uncordon" }, node.to_string()),
         Command::Adopt { module, from } => ("adopt", format!("{module} from cluster {from}")),
         Command::AdoptStore => ("adopt", "the store".to_owned()),
-        Command::Job { module, name, .. } => ("run", format!("job {name} of {module}")),
         Command::PauseMethod { method, reason, .. } => {
             ("deliveries-paused", with_reason(method.trim_start_matches('/').to_owned(), reason))
         }
@@ -929,8 +929,18 @@ impl Admin for AdminService {
         text += &format!(" in {module}");
         let text = with_reason(text, &request.reason);
         // Record the request first, so that deliveries are never changed without an audit log entry.
-        self.announce(&operator, request.author.clone(), Notice { module, kind: kind.to_owned(), text }).await?;
-        Ok(Response::new(reports::change_deliveries(&self.node_info, &self.view, &request).await))
+        self.announce(
+            &operator,
+            request.author.clone(),
+            Notice { module: module.clone(), kind: kind.to_owned(), text },
+        )
+        .await?;
+        let mut changed = reports::change_deliveries(&self.node_info, &self.view, &request).await;
+        match self.change_selected_jobs(&module, &request).await {
+            Ok(count) => changed.count += count,
+            Err(error) => changed.problems.push(error.to_string()),
+        }
+        Ok(Response::new(changed))
     }
 
     async fn pause_method(
@@ -941,12 +951,19 @@ impl Admin for AdminService {
         Ok(self.set_paused(&operator, request.into_inner()).await?)
     }
 
-    async fn run_job(&self, request: Request<RunJobRequest>) -> Result<Response<Changed>, Status> {
+    async fn jobs(&self, request: Request<proto::JobsRequest>) -> Result<Response<proto::JobsResponse>, Status> {
         let operator = operator(&request)?;
-        let RunJobRequest { module, name, author } = request.into_inner();
-        let state = self.latest_state().await?;
-        let module = self.module_for(&operator, &state, &module)?;
-        self.execute(&operator, author, Command::Job { module, name, change: JobChange::Request }).await
+        Ok(Response::new(self.list_jobs(&operator, request.get_ref()).await?))
+    }
+
+    async fn change_job(&self, request: Request<proto::ChangeJobRequest>) -> Result<Response<proto::Job>, Status> {
+        let operator = operator(&request)?;
+        Ok(Response::new(self.retry_or_cancel_job(&operator, request.into_inner()).await?))
+    }
+
+    async fn run_job(&self, request: Request<RunJobRequest>) -> Result<Response<proto::Job>, Status> {
+        let operator = operator(&request)?;
+        Ok(Response::new(self.run_cron_job(&operator, request.into_inner()).await?))
     }
 
     async fn audit(&self, _: Request<AuditRequest>) -> Result<Response<AuditResponse>, Status> {

@@ -16,6 +16,7 @@ use outpost_call::{
 };
 use outpost_cluster::{InstanceReport, InstanceStage, Log, Members, NotReadyReason};
 use outpost_core::machine::clock;
+use outpost_module::jobs::runner::JobRunner;
 use outpost_placement::{CompatChecker, MoveLimits};
 use outpost_proto::{
     admin::v1::{self as admin, DescribeResponse},
@@ -42,6 +43,7 @@ pub struct NodeInfo {
     /// Status of the module instances hosted on this node.
     pub hosting: OnceLock<watch::Receiver<BTreeMap<ModuleName, InstanceReport>>>,
     pub sockets: OnceLock<Arc<SocketTracker>>,
+    pub jobs: OnceLock<Arc<JobRunner>>,
     pub stopping: OnceLock<()>,
     /// Set once this node has verified that it can read state written by the other program versions in the cluster.
     pub state_check_passed: OnceLock<()>,
@@ -87,6 +89,7 @@ impl NodeInfo {
             cluster: OnceLock::new(),
             hosting: OnceLock::new(),
             sockets: OnceLock::new(),
+            jobs: OnceLock::new(),
             stopping: OnceLock::new(),
             state_check_passed: OnceLock::new(),
             unready: Mutex::default(),

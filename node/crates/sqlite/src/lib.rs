@@ -43,12 +43,13 @@ use outpost_proto::{id::Timestamp, shard::AsKey as _};
 use outpost_store::{
     batch::{BatchPosition, CommitMarker, CommitResult, EntityChange, Row, SkipReason, StoredResponse, WriteBatch},
     condition::StoreIdentity,
-    dialect::Dialect,
+    dialect::{self, Dialect},
     engine::{
-        ALLOCATE_BLOCK, Columns, EntityLookup, LookupResult, Statement, StatementKind, StoreEngine, StoreError,
-        StoreValue, sql_time,
+        ALLOCATE_BLOCK, Columns, EntityLookup, LookupResult, SqlTransaction, Statement, StatementKind, StoreEngine,
+        StoreError, StoreValue, sql_time,
     },
     entry::{EntryId, OutboxEntry, OutboxReport, REPLY_LANE},
+    jobs::row::NewJob,
     pacing::Pace,
     placement_log::LogScript,
     range_read::{RangePage, RangeRead},
@@ -148,7 +149,7 @@ impl SqliteEngine {
         behavior: TransactionBehavior,
         work: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let result = self.transact(slot, behavior, move |sql, instance| match after {
+        let result = self.in_transaction(slot, behavior, move |sql, instance| match after {
             Some(after) if after.store.instance != instance || position(sql, &after.writer)? < after.position => {
                 Ok(None)
             }
@@ -159,7 +160,7 @@ impl SqliteEngine {
 
     /// Runs `work` in a transaction on a blocking thread, and passes it the instance of the store. The transaction is
     /// rolled back if an error occurs.
-    async fn transact<T: Send + 'static>(
+    async fn in_transaction<T: Send + 'static>(
         &self,
         slot: &LazyFileConnection,
         behavior: TransactionBehavior,
@@ -217,7 +218,7 @@ impl OpenFile {
         let settings = "PRAGMA synchronous = FULL; PRAGMA fullfsync = ON; PRAGMA journal_size_limit = 67108864; \
                         PRAGMA wal_autocheckpoint = 4000";
         connection.execute_batch(settings).map_err(error)?;
-        connection.set_prepared_statement_cache_capacity(64);
+        connection.set_prepared_statement_cache_capacity(128);
         // The first read creates the write-ahead log, which then exists for as long as any connection is open.
         connection.query_one("PRAGMA schema_version", (), |_| Ok(())).map_err(error)?;
         // Use the path reported by SQLite, which has symlinks resolved.
@@ -333,7 +334,7 @@ fn numbered(statement: &str) -> String {
 /// versions.
 fn parameters(values: Vec<StoreValue>) -> impl Params {
     params_from_iter(values.into_iter().map(|value| match value {
-        StoreValue::Null => SqlValue::Null,
+        StoreValue::Null | StoreValue::Array(_) => SqlValue::Null,
         StoreValue::Number(number) => SqlValue::Integer(number),
         StoreValue::Text(text) => SqlValue::Text(text),
         StoreValue::Bytes(bytes) => SqlValue::Blob(bytes),
@@ -366,19 +367,20 @@ impl StoreEngine for SqliteEngine {
     }
 
     async fn schema_version(&self) -> Result<i64, StoreError> {
-        self.transact(&self.loads, TransactionBehavior::Deferred, |sql, _| schema_version(sql)).await
+        self.in_transaction(&self.loads, TransactionBehavior::Deferred, |sql, _| schema_version(sql)).await
     }
 
     async fn migrate(&self, script: String) -> Result<(), StoreError> {
-        self.transact(&self.writes, TransactionBehavior::Immediate, move |sql, _| sql.execute_batch(&script)).await
+        self.in_transaction(&self.writes, TransactionBehavior::Immediate, move |sql, _| sql.execute_batch(&script))
+            .await
     }
 
     async fn identity(&self) -> Result<StoreIdentity, StoreError> {
-        self.transact(&self.loads, TransactionBehavior::Deferred, |sql, instance| identity(sql, instance)).await
+        self.in_transaction(&self.loads, TransactionBehavior::Deferred, |sql, instance| identity(sql, instance)).await
     }
 
     async fn register(&self, writer: String) -> Result<(StoreIdentity, BatchPosition), StoreError> {
-        let registered = self.transact(&self.writes, TransactionBehavior::Immediate, move |sql, instance| {
+        let registered = self.in_transaction(&self.writes, TransactionBehavior::Immediate, move |sql, instance| {
             const INSERT: &str =
                 "INSERT INTO outpost_positions (writer, generation, batch) VALUES (?1, 0, 0) ON CONFLICT DO NOTHING";
             sql.execute(INSERT, [&writer])?;
@@ -411,11 +413,27 @@ impl StoreEngine for SqliteEngine {
             .await
     }
 
+    async fn transact(
+        &self,
+        after: Arc<CommitMarker>,
+        transaction: SqlTransaction,
+    ) -> Result<Vec<Vec<Columns>>, StoreError> {
+        let (slot, behavior) = if transaction.writes {
+            (&self.writes, TransactionBehavior::Immediate)
+        } else {
+            (&self.scans, TransactionBehavior::Deferred)
+        };
+        let results = self.transact_after(Some(after), slot, behavior, move |sql| {
+            transaction.statements.iter().map(|(statement, values)| query_batch(sql, statement, values)).collect()
+        });
+        results.await
+    }
+
     async fn coordinate(&self, LogScript { writes, read }: LogScript) -> Result<Vec<String>, StoreError> {
         let behavior = if writes.is_empty() { TransactionBehavior::Deferred } else { TransactionBehavior::Immediate };
         // A file has no standby, so a new instance is the result of moving or restoring it.
         let timeline = if self.file.is_some() { "'file'" } else { "''" };
-        let rows = self.transact(&self.coordination, behavior, move |sql, instance| {
+        let rows = self.in_transaction(&self.coordination, behavior, move |sql, instance| {
             let instance = format!("'{instance}'");
             let resolve =
                 |text: &str| text.replace("outpost_instance()", &instance).replace("outpost_timeline()", timeline);
@@ -426,8 +444,9 @@ impl StoreEngine for SqliteEngine {
     }
 
     async fn commit(&self, batch: Arc<WriteBatch>) -> Result<CommitResult, StoreError> {
-        let committed = self
-            .transact(&self.writes, TransactionBehavior::Immediate, move |sql, instance| commit(sql, instance, &batch));
+        let committed = self.in_transaction(&self.writes, TransactionBehavior::Immediate, move |sql, instance| {
+            commit(sql, instance, &batch)
+        });
         committed.await?.ok_or(StoreError::Stale)
     }
 
@@ -475,6 +494,26 @@ fn query(sql: &Connection, statement: &str, values: Vec<StoreValue>) -> rusqlite
     sql.prepare_cached(&numbered(statement))?.query_map(parameters(values), columns)?.collect()
 }
 
+/// Runs a statement of a [`SqlTransaction`] once for each element of its arrays, or just once if it has none.
+fn query_batch(sql: &Connection, statement: &str, values: &[StoreValue]) -> rusqlite::Result<Vec<Columns>> {
+    let mut statement = sql.prepare_cached(&numbered(&dialect::to_sqlite(statement)))?;
+    let length = match values.first() {
+        Some(StoreValue::Array(column)) => column.len(),
+        _ => 1,
+    };
+    let mut rows = Vec::new();
+    for index in 0..length {
+        let row = values.iter().map(|value| match value {
+            StoreValue::Array(column) => column[index].clone(),
+            scalar => scalar.clone(),
+        });
+        for result in statement.query_map(parameters(row.collect()), columns)? {
+            rows.push(result?);
+        }
+    }
+    Ok(rows)
+}
+
 fn update(sql: &Connection, statement: &str, values: Vec<StoreValue>) -> rusqlite::Result<u64> {
     let changed = sql.prepare_cached(&numbered(statement))?.execute(parameters(values))?;
     Ok(changed as u64)
@@ -485,7 +524,7 @@ fn commit(sql: &Connection, instance: &str, batch: &WriteBatch) -> rusqlite::Res
     const ADVANCE_POSITION: &str = "UPDATE outpost_positions SET generation = ?4, batch = ?5 \
                          WHERE writer = ?1 AND (generation, batch) >= (?2, ?3) AND (generation, batch) < (?4, ?5)";
     const FENCE: &str = "SELECT 1 FROM outpost_fence WHERE shard = ?1 AND owner || ' ' || epoch || ' ' || holder = ?2";
-    let WriteBatch { after, position, now, fencing_tokens, changes, reports } = batch;
+    let WriteBatch { after, position, now, fencing_tokens, changes, reports, jobs } = batch;
     let positions =
         params![after.writer, after.position.generation, after.position.batch, position.generation, position.batch];
     if after.store.instance != instance || sql.prepare_cached(ADVANCE_POSITION)?.execute(positions)? == 0 {
@@ -506,7 +545,16 @@ fn commit(sql: &Connection, instance: &str, batch: &WriteBatch) -> rusqlite::Res
     for report in reports.iter().filter(|(token_index, _)| held[*token_index]).flat_map(|(_, reports)| &**reports) {
         apply_report(sql, report, *now)?;
     }
+    for job in jobs {
+        enqueue(sql, job)?;
+    }
     Ok(Some(CommitResult { held, skipped }))
+}
+
+fn enqueue(sql: &Connection, job: &NewJob) -> rusqlite::Result<()> {
+    let insert =
+        format!("{} VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO NOTHING", NewJob::INSERT);
+    sql.prepare_cached(&insert)?.execute(parameters(job.values().into())).map(drop)
 }
 
 /// Applies a change, or returns the reason for skipping it.
@@ -538,6 +586,10 @@ fn apply_change(
 fn has_entry(sql: &Connection, id: &EntryId) -> rusqlite::Result<bool> {
     const FIND: &str = "SELECT 1 FROM outpost_outbox WHERE module = ?1 AND hash = ?2 AND receiver = ?3 AND stream = ?4 \
                         AND number = ?5 AND nonce = ?6";
+    const FIND_JOB: &str = "SELECT 1 FROM outpost_jobs WHERE id = ?1 AND nonce = ?2 AND mark = 0 AND expires_ms = 0";
+    if !id.job.is_empty() {
+        return sql.prepare_cached(FIND_JOB)?.exists(params![id.job, id.nonce]);
+    }
     sql.prepare_cached(FIND)?.exists(params![id.module, id.hash(), id.receiver, id.stream, id.number, id.nonce])
 }
 
@@ -557,9 +609,14 @@ fn apply_report(sql: &Connection, report: &OutboxReport, now: Timestamp) -> rusq
         "UPDATE outpost_outbox SET receiver = ?7, nonce = ~nonce, method = ?8, request = CAST(request || ?9 AS BLOB), \
          at_ms = ?10, attempts = x'', due_ms = 0"
     );
+    const MARK_APPLIED: &str =
+        "UPDATE outpost_jobs SET mark = 2, outcome = ?3 WHERE id = ?1 AND nonce = ?2 AND mark = 0 AND expires_ms = 0";
     let id = &report.id;
     let entry = params![id.module, id.hash(), id.receiver, id.stream, id.number, id.nonce];
-    let changed = if let Some(attempts) = report.attempts_column() {
+    let changed = if !id.job.is_empty() {
+        let outcome = report.reply_suffix().unwrap_or_default();
+        sql.prepare_cached(MARK_APPLIED)?.execute(params![id.job, id.nonce, outcome])?
+    } else if let Some(attempts) = report.attempts_column() {
         sql.prepare_cached(UPDATE)?.execute(&*[entry, params![attempts, report.due_column()]].concat())?
     } else if let Some(reply) = report.reply_suffix() {
         sql.prepare_cached(REPLY)?
@@ -581,6 +638,7 @@ fn write(sql: &Connection, module: &str, change: &EntityChange, now: Timestamp) 
     const SEND: &str = "INSERT INTO outpost_outbox \
          (module, hash, receiver, stream, number, nonce, at_ms, request, trace, attempts, due_ms, method, key) \
          VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, x'', 0, ?10, ?11) ON CONFLICT DO NOTHING";
+    const CANCEL: &str = "UPDATE outpost_jobs SET mark = 1, deadline_ms = 1 WHERE id = ?1 AND sender = ?2 AND mark = 0 AND expires_ms = 0";
     let EntityChange { key, row, reminder_count, due, response: stored, sent, .. } = change;
     let now = sql_time(now);
     let hash = key.key_hash();
@@ -590,7 +648,6 @@ fn write(sql: &Connection, module: &str, change: &EntityChange, now: Timestamp) 
             let values = params![module, hash, key, version, state, now, reminders, reminder_count, due.map(sql_time)];
             sql.prepare_cached(WRITE)?.execute(values)?
         }
-        None if change.keeps_row => 0,
         None => sql.prepare_cached(DELETE)?.execute(params![module, hash, key])?,
     };
     if let Some(StoredResponse { call, response }) = stored {
@@ -613,6 +670,12 @@ fn write(sql: &Connection, module: &str, change: &EntityChange, now: Timestamp) 
             key
         ];
         sql.prepare_cached(SEND)?.execute(values)?;
+    }
+    for job in &change.jobs {
+        enqueue(sql, job)?;
+    }
+    for id in &change.cancelled_jobs {
+        sql.prepare_cached(CANCEL)?.execute(params![id, module])?;
     }
     Ok(())
 }

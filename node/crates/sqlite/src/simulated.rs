@@ -16,7 +16,7 @@ use outpost_store::{
     condition::StoreIdentity,
     database::StoreDatabase,
     dialect::Dialect,
-    engine::{Columns, EntityLookup, LookupResult, Statement, StatementKind, StoreEngine, StoreError},
+    engine::{Columns, EntityLookup, LookupResult, SqlTransaction, Statement, StatementKind, StoreEngine, StoreError},
     entry::DEAD_LETTER,
     placement_log::LogScript,
     range_read::{RangePage, RangeRead},
@@ -250,6 +250,13 @@ pub fn stored_outbox(module: &str) -> BTreeMap<Vec<u8>, Vec<EntryStatus>> {
     outbox
 }
 
+/// Returns the number of jobs in each state, without cron jobs. Must not be called while any node is running.
+#[must_use]
+pub fn stored_jobs() -> BTreeMap<String, usize> {
+    const READ: &str = "SELECT state, count(*) FROM outpost_jobs WHERE id NOT LIKE 'cron:%' GROUP BY state";
+    peek_rows(READ, (), |row| Ok((row.get::<_, String>(0)?, row.get::<_, u32>(1)? as usize))).into_iter().collect()
+}
+
 /// Returns the JSON state of each of a module's entities, by key. Must not be called while any node is running.
 #[must_use]
 pub fn stored_states(module: &str) -> BTreeMap<Vec<u8>, String> {
@@ -381,6 +388,14 @@ impl StoreEngine for FaultyEngine {
 
     async fn update(&self, statement: Statement) -> Result<u64, StoreError> {
         self.send(self.0.update(statement)).await
+    }
+
+    async fn transact(
+        &self,
+        after: Arc<CommitMarker>,
+        transaction: SqlTransaction,
+    ) -> Result<Vec<Vec<Columns>>, StoreError> {
+        self.send(self.0.transact(after, transaction)).await
     }
 
     async fn load(

@@ -10,7 +10,7 @@ use outpost_store::{
     condition::StoreIdentity,
     database::{StoreDatabase, StoreLocation},
     dialect::Dialect,
-    engine::{Columns, EntityLookup, LookupResult, Statement, StatementKind, StoreEngine, StoreError},
+    engine::{Columns, EntityLookup, LookupResult, SqlTransaction, Statement, StatementKind, StoreEngine, StoreError},
     expiry::{ExpiryStatus, ResponseExpiry},
     fence::{Claimant, FenceClaim},
     node_store::NodeStore,
@@ -76,6 +76,14 @@ impl StoreEngine for WithholdingEngine {
 
     async fn update(&self, statement: Statement) -> Result<u64, StoreError> {
         self.sqlite.update(statement).await
+    }
+
+    async fn transact(
+        &self,
+        after: Arc<CommitMarker>,
+        transaction: SqlTransaction,
+    ) -> Result<Vec<Vec<Columns>>, StoreError> {
+        self.sqlite.transact(after, transaction).await
     }
 
     async fn load(

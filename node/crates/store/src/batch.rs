@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     condition::StoreIdentity,
     entry::{OutboxEntry, OutboxReport},
+    jobs::row::NewJob,
 };
 
 /// The sequence number of a batch. Positions keep increasing across node restarts.
@@ -154,17 +155,19 @@ pub struct EntityChange {
     pub key: Key,
     /// The new row, or `None` to delete the entity.
     pub row: Option<Row>,
-    /// Whether the change leaves the entity's row alone, in which case `row` is `None`.
-    pub keeps_row: bool,
     pub reminder_count: i64,
     /// The deadline for the shard owner to load the entity's reminders.
     pub due: Option<Timestamp>,
     pub response: Option<StoredResponse>,
     /// Outbox entries for the events and one-way calls that the entity sent.
     pub sent: Vec<Arc<OutboxEntry>>,
-    /// The outbox entry that triggered the call, which is deleted or turned into its reply along with the change.
+    /// The jobs that the entity enqueued.
+    pub jobs: Vec<NewJob>,
+    /// The IDs of the jobs that the entity cancelled.
+    pub cancelled_jobs: Vec<String>,
+    /// The outbox entry or job that triggered the call, which ends along with the change.
     ///
-    /// If the entry no longer exists, the call is a duplicate and the change is skipped (INV-13).
+    /// If it has ended already, the call is a duplicate and the change is skipped (INV-13).
     pub taken: Option<OutboxReport>,
     pub index_edits: Vec<IndexEdit>,
     pub collections: CollectionEdits,
@@ -176,11 +179,12 @@ impl EntityChange {
         Self {
             key,
             row,
-            keeps_row: false,
             reminder_count: 0,
             due: None,
             response: None,
             sent: Vec::new(),
+            jobs: Vec::new(),
+            cancelled_jobs: Vec::new(),
             taken: None,
             index_edits: Vec::new(),
             collections: CollectionEdits::default(),
@@ -197,17 +201,18 @@ impl EntityChange {
         self.taken.is_some() || self.index_edits.iter().any(|edit| edit.action == IndexAction::Claim)
     }
 
-    /// Returns `true` if the change consists of nothing but a new row for its entity.
+    /// Returns `true` if the change consists of nothing but a new row for its entity, and any changes to jobs.
     fn only_writes_row(&self) -> bool {
         // Name every field, so that a new kind of write can't be overlooked.
         let Self {
             key: _,
             row,
-            keeps_row: _,
             reminder_count: _,
             due: _,
             response,
             sent,
+            jobs: _,
+            cancelled_jobs: _,
             taken,
             index_edits,
             collections,
@@ -226,18 +231,21 @@ impl EntityChange {
         let entries: usize = self.all_index_edits().map(IndexEdit::size).sum();
         let rows: usize = self.collections.rows.iter().map(RowEdit::size).sum();
         let taken = self.taken.as_ref().map_or(0, OutboxReport::size);
-        self.key.as_bytes().len() + row + response + sent + taken + entries + rows
+        let jobs: usize = self.jobs.iter().map(NewJob::size).sum();
+        self.key.as_bytes().len() + row + response + sent + jobs + taken + entries + rows
     }
 }
 
 /// A write that is waiting to be added to a batch.
 #[derive(Debug, Clone, Default)]
 pub struct WriteRequest {
-    /// The writer's token. If `None`, the write just forces a batch to be committed.
+    /// The writer's token. If `None`, the write only enqueues its job, or forces a batch to be committed.
     pub fencing_token: Option<Arc<FencingToken>>,
     /// The change to apply. If `None`, the fence is checked but no entity is written.
     pub change: Option<Arc<EntityChange>>,
     pub reports: Option<Arc<[OutboxReport]>>,
+    /// A job to enqueue, which needs no fence.
+    pub job: Option<Arc<NewJob>>,
 }
 
 /// A group of changes that are committed in a single transaction.
@@ -252,6 +260,8 @@ pub struct WriteBatch {
     pub changes: Vec<(usize, Arc<EntityChange>)>,
     /// The outbox updates, each paired with an index into `fencing_tokens`.
     pub reports: Vec<(usize, Arc<[OutboxReport]>)>,
+    /// The new jobs that don't belong to a change.
+    pub jobs: Vec<Arc<NewJob>>,
 }
 
 /// The result of a batch that the store accepted.
@@ -282,11 +292,21 @@ pub struct BatchSlot {
 }
 
 impl WriteBatch {
-    /// Returns `true` if the batch inserts or updates entity rows, and does nothing else.
+    /// Returns `true` if the batch inserts or updates entity rows or jobs, and does nothing else.
     pub fn only_writes_rows(&self) -> bool {
         // An empty batch is a health check, which should fail if the node can't use the general function.
-        let changes = &self.changes;
-        !changes.is_empty() && self.reports.is_empty() && changes.iter().all(|(_, change)| change.only_writes_row())
+        self.has_data() && self.reports.is_empty() && self.changes.iter().all(|(_, change)| change.only_writes_row())
+    }
+
+    /// Returns `true` if losing the batch would lose changes to entities, or jobs.
+    pub fn has_data(&self) -> bool {
+        !self.changes.is_empty() || !self.jobs.is_empty()
+    }
+
+    /// Returns `true` if the batch enqueues or cancels any jobs.
+    pub fn changes_jobs(&self) -> bool {
+        let mut changes = self.changes.iter();
+        !self.jobs.is_empty() || changes.any(|(_, change)| !change.jobs.is_empty() || !change.cancelled_jobs.is_empty())
     }
 
     /// Adds a write to the batch under the given fencing token.
@@ -322,7 +342,7 @@ pub struct CommitMarker {
     /// Key of this node's row in the `outpost_positions` table.
     pub writer: String,
     pub position: BatchPosition,
-    /// Position of the last batch that changed an entity. Losing only later batches doesn't lose any data.
+    /// Position of the last batch that changed an entity or enqueued a job. Losing only later batches doesn't lose any data.
     pub(crate) last_change: BatchPosition,
 }
 

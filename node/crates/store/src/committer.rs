@@ -117,7 +117,9 @@ impl Committer {
         let committed = match self.database.with_timeout(self.database.engine.commit(Arc::clone(&batch))).await {
             Ok(committed) => committed,
             // The database responded and the batch had no effect, so one of the writes is likely at fault.
-            Err(error @ (StoreError::Rejected(_) | StoreError::Locked(_))) if !batch.fencing_tokens.is_empty() => {
+            Err(error @ (StoreError::Rejected(_) | StoreError::Locked(_)))
+                if !batch.fencing_tokens.is_empty() || batch.has_data() =>
+            {
                 return Err(error);
             }
             Err(error) => {
@@ -125,7 +127,7 @@ impl Committer {
                 return Err(error.into_outage());
             }
         };
-        self.database.count_commit(started_at.elapsed(), batch.changes.len());
+        self.database.count_commit(started_at.elapsed(), batch.changes.len() + batch.jobs.len());
         self.confirm(&batch);
         Ok(slots.into_iter().map(|slot| skip_reason(slot?, &committed)).collect())
     }
@@ -150,8 +152,9 @@ impl Committer {
         WriteBatch { after, position: state.sent, now: self.clock.now(), ..WriteBatch::default() }
     }
 
-    /// Adds a write to the batch. Returns `None` if the write has no fencing token and only forces a commit.
+    /// Adds a write to the batch. Returns `None` if the write has no fencing token.
     fn add_to_batch(&self, batch: &mut WriteBatch, write: &WriteRequest) -> Result<Option<BatchSlot>, StoreError> {
+        batch.jobs.extend(write.job.clone());
         let Some(fencing_token) = &write.fencing_token else { return Ok(None) };
         self.check(fencing_token)?;
         Ok(Some(batch.add(fencing_token, write)))
@@ -164,7 +167,7 @@ impl Committer {
         let Some(confirmed) = &mut state.confirmed else { return };
         // Responses to overlapping attempts can be processed out of order.
         confirmed.position = confirmed.position.max(batch.position);
-        if !batch.changes.is_empty() {
+        if batch.has_data() {
             confirmed.last_change = confirmed.last_change.max(batch.position);
         }
         self.database.expect(confirmed.clone());

@@ -35,6 +35,13 @@ macro_rules! outbox_chunk {
     };
 }
 
+/// A call or a job that an entity is waiting for.
+#[derive(Debug)]
+pub struct PendingStep {
+    pub method: String,
+    pub deadline: Option<Timestamp>,
+}
+
 impl StoreDatabase {
     /// Returns the next changes after `revision`, each with its own revision.
     pub(crate) async fn deletions_after(&self, revision: i64) -> Result<Vec<(i64, Deletion)>, StoreError> {
@@ -154,11 +161,14 @@ impl StoreDatabase {
     }
 
     /// Returns the call that ends last among an entity's unfinished calls that have a reply method or a deadline. A call
-    /// without a deadline counts as the last. Only the `stream` and `method` of the ID are set.
-    pub async fn last_step(&self, module: &str, key: &Key) -> Result<Option<EntryId>, StoreError> {
-        const READ: &str = "SELECT stream, method FROM outpost_outbox WHERE module = $1 AND hash = $2 AND key = $3 \
-                            AND receiver <> $4 AND (length(stream) = $5 OR substr(request, 1, 3) = $6) \
-                            ORDER BY length(stream), stream DESC LIMIT 1";
+    /// without a deadline counts as the last.
+    pub async fn last_step(&self, module: &str, key: &Key) -> Result<Option<PendingStep>, StoreError> {
+        const READ_CALL: &str = "SELECT stream, method FROM outpost_outbox WHERE module = $1 AND hash = $2 AND key = $3 \
+             AND receiver <> $4 AND (length(stream) = $5 OR substr(request, 1, 3) = $6) \
+             ORDER BY length(stream), stream DESC LIMIT 1";
+        const READ_JOB: &str = "SELECT queue, deadline_ms FROM outpost_jobs \
+             WHERE length(sender_key) > 0 AND expires_ms = 0 AND sender = $1 AND sender_key = $2 \
+             AND (deadline_ms <> 0 OR reply_to <> '') ORDER BY deadline_ms = 0 DESC, deadline_ms DESC LIMIT 1";
         let values = vec![
             module.into(),
             i64::from(key.key_hash()).into(),
@@ -167,8 +177,16 @@ impl StoreDatabase {
             (DEADLINE_STREAM_LEN as i64).into(),
             REPLY_TO_KEY[..].into(),
         ];
-        let Some(mut row) = self.query(READ, values).await?.pop() else { return Ok(None) };
-        Ok(Some(EntryId { stream: row.bytes(), method: row.text(), ..EntryId::default() }))
+        let mut steps = Vec::new();
+        for mut row in self.query(READ_CALL, values).await? {
+            let deadline = EntryId { stream: row.bytes(), ..EntryId::default() }.deadline();
+            steps.push(PendingStep { method: row.text(), deadline });
+        }
+        for mut row in self.query(READ_JOB, vec![module.into(), key.as_bytes().into()]).await? {
+            let method = row.text();
+            steps.push(PendingStep { method, deadline: Some(row.time()).filter(|time| *time > Timestamp::MIN) });
+        }
+        Ok(steps.into_iter().max_by_key(|step| step.deadline.unwrap_or(Timestamp::MAX)))
     }
 
     /// Deletes the outbox entries whose sender is in one of the sorted ranges of `keys`. Returns their number.

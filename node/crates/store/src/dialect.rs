@@ -93,3 +93,24 @@ impl Dialect {
         }
     }
 }
+
+/// Adapts a statement of a [`SqlTransaction`](crate::engine::SqlTransaction) for SQLite.
+///
+/// SQLite has no arrays, so the engine runs the result once for each row of a batch. It has a single writer, and
+/// therefore needs no row locks.
+pub fn to_sqlite(sql: &str) -> String {
+    const REPLACEMENTS: [(&str, &str); 7] = [
+        ("SELECT * FROM unnest(", "VALUES ("),
+        ("= ANY (ARRAY(", "IN (SELECT * FROM ("),
+        ("= ANY (", "= ("),
+        ("ctid", "rowid"),
+        (" FOR UPDATE SKIP LOCKED", ""),
+        (" FOR UPDATE", ""),
+        (" FOR SHARE", ""),
+    ];
+    let mut sql = sql.to_owned();
+    for (postgres, sqlite) in REPLACEMENTS {
+        sql = sql.replace(postgres, sqlite);
+    }
+    sql
+}

@@ -55,6 +55,17 @@ pub enum StoreValue {
     Number(i64),
     Text(String),
     Bytes(Vec<u8>),
+    /// A parameter with one value of the same type for each row of a batch.
+    ///
+    /// Arrays must not be empty, and must precede the other parameters.
+    Array(Vec<StoreValue>),
+}
+
+impl StoreValue {
+    /// Returns one column of a batch.
+    pub fn array<R, V: Into<Self>>(rows: impl IntoIterator<Item = R>, value: impl Fn(R) -> V) -> Self {
+        Self::Array(rows.into_iter().map(|row| value(row).into()).collect())
+    }
 }
 
 impl From<i64> for StoreValue {
@@ -138,6 +149,28 @@ pub struct Statement {
     pub kind: StatementKind,
 }
 
+/// Statements that run in one transaction, each of which sees what others have committed before it starts.
+///
+/// They are written for PostgreSQL, and [adapted](crate::dialect::to_sqlite) for SQLite.
+#[derive(Debug, Clone, Default)]
+pub struct SqlTransaction {
+    pub statements: Vec<(&'static str, Vec<StoreValue>)>,
+    pub writes: bool,
+}
+
+impl SqlTransaction {
+    #[must_use]
+    pub fn read(mut self, sql: &'static str, values: Vec<StoreValue>) -> Self {
+        self.statements.push((sql, values));
+        self
+    }
+
+    #[must_use]
+    pub fn write(self, sql: &'static str, values: Vec<StoreValue>) -> Self {
+        Self { writes: true, ..self.read(sql, values) }
+    }
+}
+
 /// The purpose of a statement, which determines the connection that it uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StatementKind {
@@ -211,6 +244,13 @@ pub trait StoreEngine: fmt::Debug + Send + Sync {
 
     /// Executes a write statement and returns the number of affected rows.
     async fn update(&self, statement: Statement) -> Result<u64, StoreError>;
+
+    /// Runs a transaction and returns the rows of each statement.
+    async fn transact(
+        &self,
+        after: Arc<CommitMarker>,
+        transaction: SqlTransaction,
+    ) -> Result<Vec<Vec<Columns>>, StoreError>;
 
     /// Runs a script on the coordination tables and returns its rows. Leases depend on it, so it waits for no other request.
     async fn coordinate(&self, script: LogScript) -> Result<Vec<String>, StoreError>;

@@ -68,6 +68,12 @@ pub struct EntryId {
     /// The identity of the entity that awaits the reply, which tells it apart from a later one with the same key.
     #[prost(fixed64, optional, tag = "9")]
     pub sender_identity: Option<u64>,
+    /// The ID of the job, if the call is a job instead of an outbox entry.
+    #[prost(string, tag = "10")]
+    pub job: String,
+    /// The claim of the job's attempt.
+    #[prost(sfixed64, tag = "11")]
+    pub claim: i64,
 }
 
 /// Returns the ID of a new stream, for a call that is not ordered.
@@ -135,8 +141,6 @@ pub struct OutboxEntry {
     pub transactional_since: Option<Epoch>,
     /// Time before which the call is not attempted.
     pub not_before: Option<Timestamp>,
-    /// The module that the call is made on behalf of. Empty if that is the module that stores it.
-    pub sender: String,
     /// The outcome, if this entry is a reply. `request` then belongs to the original call.
     pub reply: Option<Box<Reply>>,
 }
@@ -177,7 +181,6 @@ impl OutboxEntry {
             transactional_since: self.transactional_since.map(|epoch| epoch.0),
             request: Some(self.request.clone()),
             not_before_ms: self.not_before.map(|time| time.0),
-            sender: self.sender.clone(),
             reply: None,
             sender_identity: self.id.sender_identity,
         };
@@ -186,7 +189,7 @@ impl OutboxEntry {
 
     /// Fills in the fields that are stored in the `request` column.
     pub(crate) fn with_request_column(mut self, column: Bytes) -> Self {
-        let Envelope { reply_to, transactional_since, request, not_before_ms, sender, reply, sender_identity } =
+        let Envelope { reply_to, transactional_since, request, not_before_ms, reply, sender_identity } =
             Envelope::read(column);
         self.id.sender_identity = sender_identity;
         if reply.is_none() {
@@ -197,7 +200,6 @@ impl OutboxEntry {
             request: request.unwrap_or_default(),
             transactional_since: transactional_since.map(Epoch),
             not_before,
-            sender,
             reply: reply.map(Box::new),
             ..self
         }
@@ -243,10 +245,10 @@ impl OutboxReport {
         }
     }
 
-    /// Returns the bytes to append to the `request` column, if the call becomes a reply.
+    /// Returns the bytes to append to an entry's `request` column or to store as a job's outcome, if the call has a reply.
     pub fn reply_suffix(&self) -> Option<Vec<u8>> {
         let EntryUpdate::Reply(reply) = &self.update else { return None };
-        Some(Envelope::reply_suffix(reply))
+        Some(if self.id.job.is_empty() { Envelope::reply_suffix(reply) } else { reply.encode_to_vec() })
     }
 
     /// Returns the approximate size of the report in bytes.

@@ -24,8 +24,6 @@ pub(crate) struct Envelope {
     pub(crate) request: Option<Bytes>,
     #[prost(uint64, optional, tag = "19997")]
     pub(crate) not_before_ms: Option<u64>,
-    #[prost(string, tag = "19998")]
-    pub(crate) sender: String,
     /// The outcome of the call. The store appends this field when it turns the call into its reply.
     #[prost(message, optional, tag = "19999")]
     pub(crate) reply: Option<Reply>,
@@ -45,7 +43,7 @@ impl Envelope {
     }
 
     pub(crate) fn into_column(self) -> Bytes {
-        if self.reply_to.is_empty() && self.not_before_ms.is_none() && self.sender.is_empty() {
+        if self.reply_to.is_empty() && self.not_before_ms.is_none() {
             return self.request.unwrap_or_default();
         }
         self.encode_to_vec().into()

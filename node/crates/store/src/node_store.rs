@@ -27,9 +27,13 @@ use crate::{
     condition::{StoreCondition, StoreIdentity},
     database::StoreDatabase,
     deletions,
-    engine::{EntityLookup, LookupResult, StatementKind, StoreError},
+    engine::{Columns, EntityLookup, LookupResult, SqlTransaction, StatementKind, StoreError},
     fence::{self, FenceClaim},
     index_stamps::{self, StampUpdate, StoredStamps},
+    jobs::{
+        output::OutputAppend,
+        row::{JobRow, JobUpdate},
+    },
     maintenance::Maintenance,
     outbox_pages::{self, EntryPage, PageRequest},
     pacing::Pace,
@@ -56,7 +60,7 @@ pub(crate) struct RaisedFence {
     pub(crate) stamps: Arc<StoredStamps>,
 }
 
-/// The store shared by all durable modules on a node.
+/// The store shared by all durable modules and jobs on a node.
 #[derive(Debug)]
 pub struct NodeStore {
     pub database: Arc<StoreDatabase>,
@@ -76,6 +80,12 @@ pub struct NodeStore {
     /// Requests to bring `tombstones` up to date, each after executing the statements that it contains.
     deletions: GroupQueue<Vec<String>, ()>,
     tombstones: watch::Sender<Tombstones>,
+    /// Requests for a job, by its ID.
+    pub(crate) job_lookups: GroupQueue<String, Option<JobRow>>,
+    pub(crate) job_updates: GroupQueue<Arc<JobUpdate>, bool>,
+    pub(crate) output_appends: GroupQueue<Arc<OutputAppend>, bool>,
+    /// Notified by a request that finds the store not running yet.
+    on_demand: Notify,
     /// The ID of the cluster, preceded by an asterisk.
     future_modules: OnceLock<String>,
     committer: OnceCell<Committer>,
@@ -100,6 +110,10 @@ impl NodeStore {
             pending_work: GroupQueue::new(database.timeout),
             deletions: GroupQueue::new(database.timeout),
             tombstones: watch::Sender::default(),
+            job_lookups: GroupQueue::new(database.timeout),
+            job_updates: GroupQueue::new(database.timeout),
+            output_appends: GroupQueue::new(database.timeout),
+            on_demand: Notify::new(),
             future_modules: OnceLock::new(),
             database,
             committer: OnceCell::new(),
@@ -269,10 +283,38 @@ impl NodeStore {
             self.outbox_pages.serve(|| Pace::ONE_AT_A_TIME, |requests| self.read_outbox_pages(committer, requests)),
             self.pending_work.serve(|| Pace::ONE_AT_A_TIME, |modules| self.read_pending_work(committer, modules)),
             self.deletions.serve(|| Pace::ONE_AT_A_TIME, |changes| self.change_deletions(committer, changes)),
+            self.job_lookups.serve(|| Pace::ONE_AT_A_TIME, |ids| self.look_up_jobs(ids)),
+            self.job_updates.serve(|| Pace::ONE_AT_A_TIME, |updates| self.apply_job_updates(updates)),
+            self.output_appends.serve(|| Pace::ONE_AT_A_TIME, |appends| self.apply_appends(appends)),
             self.probe_loop(committer),
             self.report_loop(committer),
             maintenance.run(),
         );
+    }
+
+    /// Completes once a request for jobs is waiting. A node that may never need the store doesn't run it until then.
+    pub async fn demanded(&self) {
+        self.on_demand.notified().await;
+    }
+
+    pub(crate) fn demand(&self) {
+        if !self.committer.initialized() {
+            self.on_demand.notify_one();
+        }
+    }
+
+    /// Runs a transaction in the database that the cluster has agreed on, and returns the rows of its last `N` statements.
+    pub(crate) async fn transact<const N: usize>(
+        &self,
+        transaction: SqlTransaction,
+    ) -> Result<[Vec<Columns>; N], StoreError> {
+        if !self.committer.get().is_some_and(Committer::is_ready) {
+            self.demand();
+            self.commit_empty_batch().await.map_err(StoreError::into_outage)?;
+        }
+        let mut results = self.checked(|after| self.database.engine.transact(after, transaction)).await?;
+        let needed = results.split_off(results.len() - N);
+        Ok(needed.try_into().expect("the vector has N elements"))
     }
 
     fn pace(&self, committer: &Committer) -> Pace {
@@ -301,6 +343,9 @@ impl NodeStore {
             self.outbox_pages.end_outage();
             self.pending_work.end_outage();
             self.deletions.end_outage();
+            self.job_lookups.end_outage();
+            self.job_updates.end_outage();
+            self.output_appends.end_outage();
         }
         Ok(results)
     }

@@ -182,10 +182,15 @@ impl StoreDatabase {
         }
     }
 
-    /// Counts the entries in the outbox, returning a `(method, sending module, count)` tuple for each combination.
+    /// Counts the outbox entries and the unfinished jobs, returning a `(method, sending module, count)` tuple for each
+    /// combination.
     pub async fn pending_methods(&self) -> Result<Vec<(String, String, u64)>, StoreError> {
-        const READ: &str =
-            "SELECT method, module, count(*) FROM outpost_outbox GROUP BY method, module ORDER BY method, module";
+        const READ: &str = "SELECT method, module, count(*) FROM ( \
+                 SELECT method, module FROM outpost_outbox \
+                 UNION ALL SELECT queue, sender FROM outpost_jobs WHERE state = 'ready' \
+                 UNION ALL SELECT queue, sender FROM outpost_jobs \
+                 WHERE state = 'scheduled' OR state = 'running' OR state = 'dead-letter' \
+             ) AS pending GROUP BY method, module ORDER BY method, module";
         let rows = self.query(READ, Vec::new()).await?;
         Ok(rows.into_iter().map(|mut row| (row.text(), row.text(), row.number().cast_unsigned())).collect())
     }
@@ -236,13 +241,6 @@ impl StoreDatabase {
             ENDING_PAGE.into(),
         ];
         Ok(self.query(READ, values).await?.into_iter().map(|row| read_entry(module, row)).collect())
-    }
-
-    /// Returns `true` if `key` has a pending call to `method`.
-    pub async fn has_entry(&self, module: &str, key: &Key, method: &str) -> Result<bool, StoreError> {
-        const READ: &str = concat!("SELECT hash FROM outpost_outbox WHERE ", selected!(), " LIMIT 1");
-        let filter = EntryFilter { module, range: HashRange::ALL, key: Some(key), method: Some(method) };
-        Ok(!self.query(READ, filter.values()).await?.is_empty())
     }
 
     /// Returns up to `limit` failed entries and the total number that match the filter.

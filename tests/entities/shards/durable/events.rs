@@ -291,7 +291,7 @@ async fn event_is_saved_with_its_change_or_not_at_all() {
     post.sources.publish(Batch { panics: true, ..notes("ada", 5) }).await.unwrap_err();
     post.sources.publish(Batch { fails: true, ..notes("ada", 5) }).await.unwrap_err();
     let huge = Batch { padding: 300_000, ..notes("ada", 1) };
-    refused(post.sources.publish(huge).await, Code::ResourceExhausted, "send its ID instead");
+    refused(post.sources.publish(huge).await, Code::InvalidArgument, "send its ID instead");
     post.publish("ada", 1).await;
     post.cluster.wait_idle().await;
     post.cluster.store().fail();

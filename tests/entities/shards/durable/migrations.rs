@@ -194,7 +194,7 @@ async fn commit_functions_agree_on_fences_positions_and_instances_on_postgres() 
     let server = Postgres::database().await;
     let client = session(&server).await;
     client.batch_execute(&script(&[]).await).await.unwrap();
-    for (function, unused_arguments) in [("outpost_commit_rows", 0), ("outpost_commit", 43)] {
+    for (function, unused_arguments) in [("outpost_commit_rows", 0), ("outpost_commit", 44)] {
         let reset = "TRUNCATE outpost_entities, outpost_positions, outpost_fence; \
                      INSERT INTO outpost_positions VALUES ('writer', 1, 10); \
                      INSERT INTO outpost_fence VALUES ('ours', 'm', 'c', 2, 'n1'), ('taken', 'm', 'c', 3, 'n2')";

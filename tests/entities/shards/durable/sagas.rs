@@ -1,4 +1,4 @@
-//! Tests replies, delivery controls and enqueued calls.
+//! Tests replies, delivery controls and jobs.
 
 mod deadlines;
 mod fairness;
@@ -11,6 +11,7 @@ mod releases;
 mod replies;
 mod retries;
 mod schedules;
+mod tasks;
 
 use outpost::{Call, Queue, Rate, retry_after};
 

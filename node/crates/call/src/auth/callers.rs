@@ -398,8 +398,7 @@ impl CallPolicy {
         path: &str,
     ) -> Result<(), CallDenial> {
         let Some(policy) = &self.0.policy else { return Ok(()) };
-        // The built-in module only stores and paces calls. The policy applies when they are delivered.
-        if policy.now().allows(from, module, path) || path.starts_with("/outpost.cluster.v1.Queues/") {
+        if policy.now().allows(from, module, path) {
             return Ok(());
         }
         let reason = format!("`auth.policy` denies access to {path}");

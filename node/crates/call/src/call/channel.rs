@@ -91,12 +91,6 @@ impl Channel {
         Self { is_outbox: true, max_wait: Some(OUTBOX_MAX_WAIT), ..self }
     }
 
-    /// Returns a channel whose calls wait at most `limit` for an unavailable module.
-    #[doc(hidden)]
-    pub fn limit_wait(&self, limit: Duration) -> Self {
-        Self { max_wait: Some(self.max_wait.map_or(limit, |wait| wait.min(limit))), ..self.clone() }
-    }
-
     /// Returns a channel that delivers stored calls as if they came from `module`.
     #[doc(hidden)]
     pub fn on_behalf_of(&self, module: ModuleName) -> Self {

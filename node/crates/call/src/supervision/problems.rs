@@ -165,9 +165,13 @@ impl ActiveProblems {
 
     /// Clears the problems of shards that are not in `hosted`, which must be sorted. Returns the problems that are now
     /// fully resolved.
+    ///
+    /// Problems under the name of the node belong to no instance, and stay.
     pub(super) fn end_elsewhere(&mut self, now: Tick, hosted: &[&ModuleName]) -> Vec<Problem> {
         for (_, shards) in self.present.iter_mut().filter(|(problem, _)| **problem != Problem::Unreadable) {
-            shards.retain(|shard, report| now - report.at < UNLISTED_FOR || hosted.binary_search(&shard).is_ok());
+            shards.retain(|shard, report| {
+                now - report.at < UNLISTED_FOR || hosted.binary_search(&shard).is_ok() || *shard == ModuleName::node()
+            });
         }
         self.take_ended()
     }
@@ -201,7 +205,7 @@ impl ActiveProblems {
         let shards = self.present.get(&problem)?;
         let (shard, ProblemReport { text, .. }) = shards.first_key_value()?;
         Some(match shards.len() {
-            _ if !problem.is_specific_to_shard() => text.clone(),
+            _ if !problem.is_specific_to_shard() || *shard == ModuleName::node() => text.clone(),
             1 if shard.is_shard() => format!("in shard {shard}: {text}"),
             1 => text.clone(),
             count => format!("in {count} shards, including {shard}: {text}"),

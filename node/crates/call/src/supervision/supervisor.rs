@@ -6,13 +6,14 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU32, Ordering},
     },
     time::Duration,
 };
 
 use outpost_core::{
+    debug_fields,
     health::{ModuleHealth, Symptom},
     machine::{Threads, clock},
 };
@@ -70,7 +71,13 @@ pub struct Supervisor {
     /// Wakes the driver so that it restarts failed modules.
     pub driver: Arc<Notify>,
     started_at: Instant,
+    job_backlogs: OnceLock<JobBacklogs>,
 }
+
+/// Returns the backlogs of a module's jobs, which belong to the node rather than to one of the module's instances.
+struct JobBacklogs(Box<dyn Fn() -> Vec<admin::Backlog> + Send + Sync>);
+
+debug_fields!(JobBacklogs {});
 
 #[derive(Debug, Default)]
 struct SupervisorState {
@@ -141,6 +148,7 @@ impl Supervisor {
             notices,
             driver,
             started_at: Instant::now(),
+            job_backlogs: OnceLock::new(),
         })
     }
 
@@ -588,10 +596,23 @@ impl Supervisor {
         reports
     }
 
-    /// Returns `true` if the module has had any incidents or has rejected any calls on this node.
+    pub fn has_state(&self) -> bool {
+        self.class.is_some()
+    }
+
+    pub fn set_job_backlogs(&self, backlogs: Box<dyn Fn() -> Vec<admin::Backlog> + Send + Sync>) {
+        self.job_backlogs.get_or_init(|| JobBacklogs(backlogs));
+    }
+
+    fn job_backlogs(&self) -> Vec<admin::Backlog> {
+        self.job_backlogs.get().map_or_else(Vec::new, |JobBacklogs(backlogs)| backlogs())
+    }
+
+    /// Returns `true` if the module has had any incidents, has rejected any calls or has had any jobs on this node.
     pub fn has_history(&self) -> bool {
         let counts = &self.info.observer.metrics;
         counts.over_budget.load(Ordering::Relaxed) + counts.shed.load(Ordering::Relaxed) > 0
+            || !self.job_backlogs().is_empty()
             || self.record().0.history.has_incidents()
     }
 
@@ -600,7 +621,8 @@ impl Supervisor {
     /// The instance state is reported as `state` unless the module has failed or is restarting.
     pub fn describe(&self, state: &str) -> admin::SupervisedModule {
         let active_budget = self.active_budget.borrow().clone();
-        let backlogs = self.info.whole.leaves().iter().flat_map(|shard| shard.usage().deliveries.backlogs()).collect();
+        let mut backlogs = self.job_backlogs();
+        backlogs.extend(self.info.whole.leaves().iter().flat_map(|shard| shard.usage().deliveries.backlogs()));
         let limit = self.limit();
         let (record, now) = self.record();
         let worst = record.statuses.values().map(|it| (it.down, it.escalation.is_exhausted(now, limit))).max();

@@ -79,7 +79,7 @@ impl EntityRuntime {
         if !calls.is_empty()
             && let Some(step) = storage.rows.node.database.last_step(&storage.model.module, key).await?
         {
-            let Some(deadline) = step.deadline() else {
+            let Some(deadline) = step.deadline else {
                 return Err(format!(
                     "{key:?} is waiting for its call to `{}` to end; see `outpost delivery list {}`",
                     step.method, storage.model.module

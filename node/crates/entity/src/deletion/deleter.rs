@@ -4,8 +4,11 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use outpost_call::{context::chain, host::entity_admin::PrefixScope};
 use outpost_core::machine::ClusterClock;
-use outpost_module::{FactoryInputs, Parameter, Requirements};
-use outpost_proto::shard::{AsKey, HashRange, Key, MAX_KEY};
+use outpost_module::{FactoryInputs, Parameter, Requirements, jobs::runner::JobRunner};
+use outpost_proto::{
+    delivery::JOBS_MODULE,
+    shard::{AsKey, HashRange, Key, MAX_KEY},
+};
 use outpost_store::{
     engine::StoreError,
     node_store::NodeStore,
@@ -28,6 +31,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// have not been delivered. To have those delivered, use [`PrefixDeleter::delete_keeping_calls`]. To send further calls,
 /// such as refunds, use `Module::on_delete`. A deletion runs in the background, and continues
 /// after moves and crashes.
+///
+/// It also removes the jobs whose ID, [queue key](crate::delivery::queue::Queue::key) or receiving entity has the prefix,
+/// along with their output, and cancels those that are running.
 ///
 /// Within about a second, the prefix is *blocked*: calls to its keys fail with `NOT_FOUND`, and events and one-way calls
 /// for them are dropped. Nothing that was already under way can therefore bring an entity back. The prefix stays blocked
@@ -260,7 +266,9 @@ impl PrefixDeleter {
     fn store(&self) -> Result<&NodeStore, Status> {
         let store = self.store.as_deref();
         store.ok_or_else(|| {
-            Status::failed_precondition("cannot delete a prefix, because this node has no durable modules")
+            Status::failed_precondition(
+                "cannot delete a prefix, because this node has neither durable modules nor jobs",
+            )
         })
     }
 }
@@ -293,10 +301,15 @@ impl Parameter for PrefixDeleter {
 
     fn take(inputs: &mut FactoryInputs) -> Self {
         let models = inputs.context.shared.get::<VisibleModels>().unwrap_or_default();
-        let store = models.deletable.first().map(|model| Arc::clone(&model.store));
+        let mut store = models.deletable.first().map(|model| Arc::clone(&model.store));
         let mut scope = PrefixScope { cluster: Some(inputs.context.ownership.states()), ..PrefixScope::default() };
         for model in &models.deletable {
             scope.add(&model.module, model.has_delete_hook());
+        }
+        let jobs = JobRunner::of(&inputs.context);
+        if jobs.has_method_jobs {
+            store = Some(Arc::clone(&jobs.store));
+            scope.add(JOBS_MODULE, false);
         }
         Self::new(store, scope, inputs.context.clock.clone())
     }

@@ -17,6 +17,7 @@ use futures_util::{FutureExt as _, future::join_all};
 use indexmap::IndexSet;
 use outpost_call::supervision::{Problem, Supervisor};
 use outpost_core::BoxError;
+use outpost_module::jobs::runner::JobRunner;
 use outpost_proto::{
     id::ModuleName,
     shard::{HashRange, Key},
@@ -148,7 +149,15 @@ impl EntityRuntime {
         {
             dispatcher.rescan();
         }
-        let count = discarded?;
+        let mut count = discarded?;
+        let jobs = JobRunner::of(&self.context);
+        for keys in &keys {
+            let deleted = node.delete_sent_jobs(&deletion.module, keys).await;
+            if deleted != Ok(0) {
+                jobs.announce_cancellation();
+            }
+            count += deleted?;
+        }
         if count > 0 {
             let prefix = Key::new(&deletion.prefix);
             tracing::warn!(module = %self.context.module(), ?prefix, count, "discarded undelivered calls of a deleted prefix");

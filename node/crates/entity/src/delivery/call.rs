@@ -1,36 +1,25 @@
-//! The [`Call`] type, and the code that dispatches a stored call.
+//! The [`Call`] type.
 
 use std::{
     marker::PhantomData,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use bytes::{Bytes, BytesMut};
-use futures_util::FutureExt as _;
-use http::{HeaderMap, HeaderValue, header::AsHeaderName};
-use http_body_util::Full;
-use outpost_call::{
-    call::{channel::Channel, upload::Upload},
-    context::{
-        deadline,
-        headers::{self, CALL_ID, COMMITTED},
-        message::{self, Reply},
-        trace::{TRACEPARENT, TRACESTATE, Trace},
-        wire::{Decode, Encode},
-    },
+use bytes::Bytes;
+use http::header::AsHeaderName;
+use outpost_call::context::{
+    trace::{TRACEPARENT, TRACESTATE, Trace},
+    wire::{Decode, Encode},
 };
 use outpost_module::{
-    Context,
-    delivery::attempt::{DeliveryError, describe, failure},
+    jobs::description::JobId,
     service::envelope::{JsonRequest, MethodArgs},
 };
 use outpost_proto::{
     id::Timestamp,
-    keys::metadata::{LOST_HOST, REASON},
     shard::{AsKey, Key},
 };
-use tokio::time::Instant;
-use tonic::{Code, Status, body::Body, metadata::MetadataMap};
+use tonic::{Status, metadata::MetadataMap};
 
 use super::reply::ReplyMethod;
 
@@ -87,8 +76,15 @@ pub struct CallOptions {
     /// A relative deadline is counted from the start.
     pub deadline: Option<Moment>,
     pub is_unordered: bool,
-    /// The module that the call is made on behalf of, if that is not the one that stores it.
-    pub sender: String,
+    pub priority: i32,
+    pub job: Option<JobAction>,
+}
+
+/// What committing a call does to the job with the given ID.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum JobAction {
+    Enqueue(JobId),
+    Cancel(JobId),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -143,6 +139,12 @@ impl Call {
         Self { method, key, request, error: None, trace, options: CallOptions::default(), _types: PhantomData }
     }
 
+    pub(crate) fn cancellation(id: JobId) -> Self {
+        let mut call = Self::from_parts(String::new(), None, Bytes::new(), String::new());
+        call.options.job = Some(JobAction::Cancel(id));
+        call
+    }
+
     /// Returns a copy of an event that is addressed to one of its subscribers.
     pub(crate) fn to_subscriber(&self, method: &str) -> Self {
         Self { method: method.to_owned(), ..self.clone() }
@@ -183,8 +185,8 @@ impl<Req, Res, const METHOD: u32> Call<Req, Res, METHOD> {
 
     /// Delays the first attempt by `time`, counted from when the call is stored.
     ///
-    /// A delayed one-way call or job is [unordered](Call::unordered). Only a [reminder](crate::Entity::remind) can be
-    /// cancelled.
+    /// A delayed one-way call is [unordered](Call::unordered). To be able to cancel it, enqueue it as a
+    /// [job](crate::JobQueue) or set a [reminder](crate::Entity::remind) instead.
     pub fn after(mut self, time: Duration) -> Self {
         self.options.start = Some(Moment::After(time));
         self
@@ -202,6 +204,15 @@ impl<Req, Res, const METHOD: u32> Call<Req, Res, METHOD> {
     /// It neither waits for earlier calls nor blocks later ones, even if it becomes a dead letter.
     pub fn unordered(mut self) -> Self {
         self.options.is_unordered = true;
+        self
+    }
+
+    /// Sets the priority of a [job](crate::JobQueue), which is 0 by default.
+    ///
+    /// Among the due jobs with the same method and [key](crate::delivery::queue::Queue::key), those with a higher priority
+    /// start first. An [ordered](crate::delivery::queue::Queue::ordered) queue ignores priorities.
+    pub fn priority(mut self, priority: i32) -> Self {
+        self.options.priority = priority;
         self
     }
 
@@ -228,6 +239,16 @@ impl<Req, Res, const METHOD: u32> Call<Req, Res, METHOD> {
     #[must_use]
     pub fn reply_method(&self) -> Option<&str> {
         self.options.reply_to
+    }
+
+    /// Returns the ID of the job that this cancels, if it was added to [`Entity::sent`](crate::Entity::sent) by
+    /// [`JobQueue::cancel_in`](crate::JobQueue::cancel_in).
+    #[must_use]
+    pub fn cancelled_job(&self) -> Option<&JobId> {
+        match &self.options.job {
+            Some(JobAction::Cancel(id)) => Some(id),
+            _ => None,
+        }
     }
 
     /// Returns the gRPC path of the target method, such as `/wallets.v1.Wallet/Deposit`.
@@ -260,92 +281,4 @@ fn current_trace() -> String {
 
 fn trace_header(headers: &MetadataMap, name: impl AsHeaderName) -> Option<&str> {
     headers.as_ref().get(name)?.to_str().ok().filter(|text| text.len() <= MAX_TRACE_HEADER_LEN)
-}
-
-/// The parameters for a single attempt at a stored call.
-pub(super) struct SavedCall<'a> {
-    pub(super) method: &'a str,
-    pub(super) request: &'a [u8],
-    pub(super) trace: &'a str,
-    pub(super) call_id: &'a str,
-    pub(super) timeout: Duration,
-    pub(super) headers: HeaderMap,
-}
-
-/// The response to an attempt.
-pub(super) struct AttemptResponse {
-    pub(super) status: Status,
-    pub(super) headers: HeaderMap,
-    /// The encoded response message, or `None` if the body is not a single message.
-    pub(super) message: Option<Bytes>,
-}
-
-impl SavedCall<'_> {
-    /// Sends the call and waits for its response.
-    ///
-    /// If the call has no trace context, a new trace named `span` is started.
-    pub(super) async fn send(self, context: &Context, channel: &Channel, span: &str) -> AttemptResponse {
-        let has_trace = !self.trace.is_empty();
-        let call = self.call(channel).boxed();
-        if has_trace { call.await } else { context.trace(span, call).await }
-    }
-
-    async fn call(self, channel: &Channel) -> AttemptResponse {
-        let mut body = BytesMut::with_capacity(message::PREFIX + self.request.len());
-        message::put_prefix(self.request.len(), &mut body);
-        body.extend_from_slice(self.request);
-        let body = body.freeze();
-        let mut builder = http::Request::post(self.method)
-            .version(http::Version::HTTP_2)
-            .header(http::header::CONTENT_TYPE, "application/grpc")
-            .header(CALL_ID, self.call_id);
-        // Drop malformed trace headers instead of failing the call.
-        let values =
-            self.trace.splitn(2, ' ').map_while(|value| HeaderValue::try_from(value).ok().filter(|it| !it.is_empty()));
-        for (name, value) in [TRACEPARENT, TRACESTATE].into_iter().zip(values) {
-            builder = builder.header(name, value);
-        }
-        let mut request = match builder.body(Body::new(Full::new(body.clone()))) {
-            Ok(request) => request,
-            Err(error) => {
-                let status = Status::internal(format!("failed to build a request from the stored call: {error}"));
-                return AttemptResponse { status, headers: HeaderMap::new(), message: None };
-            }
-        };
-        request.headers_mut().extend(self.headers);
-        if let Some(at) = Instant::now().checked_add(self.timeout) {
-            deadline::write(at, request.headers_mut());
-        }
-        let Ok(response) = channel.send(request, Upload::Whole(body)).await;
-        let reply = Reply::read(response).await;
-        let status = Status::from_header_map(reply.trailers.as_ref().unwrap_or(&reply.headers));
-        let status = status.unwrap_or_else(|| Status::unknown("response is missing a gRPC status"));
-        AttemptResponse { status, message: message::message_of(&reply.body), headers: reply.headers }
-    }
-}
-
-/// Classifies the status of a call as a success, a failed attempt or a postponement.
-pub(super) fn result(status: &Status) -> Result<(), DeliveryError> {
-    // An error wrapped in `commit_anyway` has taken effect and must not be retried.
-    if status.code() == Code::Ok || status.metadata().as_ref().contains_key(COMMITTED) {
-        return Ok(());
-    }
-    // Calls to a deleted prefix and replies to a deleted entity are dropped, so that they neither recreate the entity
-    // nor become dead letters.
-    if status.metadata().get(REASON).is_some_and(|reason| reason == headers::ENTITY_DELETED) {
-        return Ok(());
-    }
-    let is_not_executed = headers::is_not_executed(status.metadata().as_ref());
-    let error = describe(status);
-    match status.code() {
-        Code::Unavailable | Code::ResourceExhausted | Code::Aborted if is_not_executed => {
-            Err(DeliveryError::Postponed(error))
-        }
-        // During a rollout, the call may reach a version that doesn't have the method. tonic reports this as
-        // `Unimplemented` with an empty message and without our not-executed marker. If there is a message, the method
-        // ran and returned this code itself.
-        Code::Unimplemented if is_not_executed || status.message().is_empty() => Err(DeliveryError::Postponed(error)),
-        _ if status.metadata().contains_key(LOST_HOST) => Err(DeliveryError::HostLost(error)),
-        _ => Err(failure(status)),
-    }
 }

@@ -8,7 +8,6 @@ mod deadlines;
 mod ending;
 mod lanes;
 mod pauses;
-mod permit;
 mod stalls;
 
 use std::{
@@ -246,7 +245,7 @@ impl Dispatcher {
     /// Returns an error if the target module, the one that implements `method`, has a full delivery backlog.
     pub(crate) fn check_backlog(&self, method: &str) -> Result<(), Status> {
         let limit = self.engine.policy.max_backlog;
-        let receiver = self.routes.module_of(method);
+        let receiver = self.routes.methods.module_of(method);
         if self.lanes.lock().pending(receiver) < limit {
             return Ok(());
         }
@@ -273,12 +272,11 @@ impl Dispatcher {
         let mut staged = StagedEntries { dispatcher: self, entries: Vec::new(), is_saved: false };
         for call in calls {
             let schedule = call.options.schedule(sent_at);
-            let receiver = self.routes.lane(&call);
+            let receiver = self.routes.lane(&call).to_owned();
             let stream = self.routes.stream(key, &call, schedule.deadline);
             let Call { method, request, trace, options, .. } = call;
-            let is_transactional = options.reply_to.is_some() && self.routes.transactional.contains(&method);
             let transactional_since =
-                if is_transactional { self.channel.internal_since(&method).unwrap_or_default() } else { None };
+                options.reply_to.and_then(|_| self.routes.methods.transactional_since(&self.channel, &method));
             let id = EntryId {
                 module: self.module().to_owned(),
                 hash: hash.into(),
@@ -289,6 +287,7 @@ impl Dispatcher {
                 method,
                 reply_to: options.reply_to.unwrap_or_default().to_owned(),
                 sender_identity: options.sender_identity,
+                ..EntryId::default()
             };
             staged.entries.push(Arc::new(OutboxEntry {
                 id,
@@ -298,7 +297,6 @@ impl Dispatcher {
                 trace,
                 transactional_since,
                 not_before: schedule.not_before,
-                sender: options.sender,
                 ..OutboxEntry::default()
             }));
         }
@@ -410,7 +408,7 @@ impl DeliverySource for Dispatcher {
     fn backlogs(&self) -> Vec<Backlog> {
         let needs_scan = self.needs_scan();
         let mut backlogs = self.lanes.lock().describe(self.shard_time(), self.engine.now());
-        // Ending an expired call is due even if its lane is throttled.
+        // Ending an expired call is due even if its lane is full.
         if self.needs_deadline_search(self.shard_time()) {
             for backlog in backlogs.iter_mut().filter(|backlog| backlog.next_attempt_ms.is_some()) {
                 backlog.next_attempt_ms = Some(0);

@@ -1,33 +1,50 @@
-//! The [`JobQueue`] factory parameter, which lets any module store a call.
+//! The [`JobQueue`] factory parameter, which lets any module enqueue, look up and cancel jobs.
 
 use std::{marker::PhantomData, sync::Arc, time::Duration};
 
-use bytes::Bytes;
-use outpost_call::call::receivers::{Receivers, Receives};
-use outpost_call::call::shard::key_field;
-use outpost_module::{Context, FactoryInputs, Parameter, Requirements};
+use outpost_call::{
+    call::receivers::{Receivers, Receives},
+    context::chain,
+};
+use outpost_core::util::Opaque;
+use outpost_module::{
+    Context, FactoryInputs, JobLimits, Parameter, Requirements,
+    jobs::{
+        description::{Job, JobId, describe},
+        runner::{JobRunner, id_problem},
+    },
+    queue_options::stored_key,
+};
 use outpost_proto::{
-    cluster::v1::{EnqueueRequest, queues_client::QueuesClient, queues_server::SERVICE_NAME},
+    id::Timestamp,
     shard::{AsKey, Key},
+};
+use outpost_store::{
+    engine::StoreError,
+    jobs::row::{JobRow, NewJob},
 };
 use parking_lot::Mutex;
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::outbox::{check_key, check_request};
-use crate::delivery::call::Call;
+use super::{
+    call::{Call, JobAction},
+    new_job,
+    outbox::{add_to_transaction, check_key, check_reply_method, check_request},
+    queue::Queue,
+};
+use crate::value::Entity;
 
-/// Maximum time to wait for a call to be stored. This is long enough to outlast a failover.
-const ENQUEUE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum time to wait for the store. This is long enough to outlast a failover.
+const STORE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Stores calls that are delivered in the background, from any module.
+/// Enqueues background jobs, looks them up and cancels them.
 ///
-/// Add a `JobQueue<R>` parameter to a factory to obtain one, where `R` declares the [`Receivers`] of the calls. The
-/// calls are kept in the store by the built-in `outpost-queues` module, and are retried like all other
-/// [one-way calls](crate::Outbox). They are not ordered. This type is cheap to clone.
+/// Add a `JobQueue<R>` parameter to a factory to obtain one, where `R` declares the [`Receivers`] of the calls. This type
+/// is cheap to clone.
 ///
-/// Enqueuing is a transaction of its own. Inside a method of a durable entity, use an [`Outbox`](crate::Outbox) instead,
-/// which commits the call together with the entity's change.
+/// A job is a call that is stored as a row in the database. It runs on a node that hosts its method, and is retried until
+/// it succeeds or becomes a dead letter. Use a [`Queue`] to configure the method's retries and limits.
 ///
 /// # Examples
 ///
@@ -38,8 +55,8 @@ const ENQUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 /// # use outpost_docs::v1::{CounterCall, CounterHandle, Name};
 ///
 /// async fn sign_up(jobs: &JobQueue<CounterHandle>, name: Name) -> Result<(), tonic::Status> {
-///     jobs.enqueue(CounterCall::add(&name)).await?;
-///     jobs.enqueue_unique(&name.name, CounterCall::add(&name).after(Duration::from_secs(3600))).await?;
+///     let id = jobs.enqueue(CounterCall::add(&name).after(Duration::from_secs(3600))).await?;
+///     jobs.cancel(&id).await?;
 ///     Ok(())
 /// }
 /// ```
@@ -48,14 +65,22 @@ pub struct JobQueue<R = ()>(Destination, PhantomData<R>);
 
 #[derive(Debug, Clone)]
 enum Destination {
-    Cluster(Context),
+    Node(Opaque<NodeJobs>),
     Detached(Arc<Mutex<Vec<Call>>>),
+}
+
+/// The node resources that a [`JobQueue`] uses.
+#[derive(Debug)]
+struct NodeJobs {
+    context: Context,
+    runner: Arc<JobRunner>,
+    has_durable_entities: bool,
 }
 
 impl<R: Receivers> JobQueue<R> {
     /// Creates a queue that is not connected to a node, for use in unit tests.
     ///
-    /// Calls are never delivered or deduplicated, but can be inspected with [`JobQueue::enqueued`].
+    /// Jobs are never run, deduplicated or found, but can be inspected with [`JobQueue::enqueued`] or [`Entity::sent`].
     #[must_use]
     pub fn detached() -> Self {
         Self(Destination::Detached(Arc::default()), PhantomData)
@@ -65,95 +90,317 @@ impl<R: Receivers> JobQueue<R> {
     #[must_use]
     pub fn enqueued(&self) -> Vec<Call> {
         match &self.0 {
-            Destination::Cluster(_) => Vec::new(),
+            Destination::Node(_) => Vec::new(),
             Destination::Detached(calls) => calls.lock().clone(),
         }
     }
 
-    /// Stores a call, and returns once it has been committed.
+    /// Stores a job, and returns its ID once it has been committed.
+    ///
+    /// This is a transaction of its own. In a method of a durable entity, use [`JobQueue::enqueue_in`] instead.
     ///
     /// # Errors
     ///
-    /// - `UNAVAILABLE` or `DEADLINE_EXCEEDED` if the store or the built-in module is unavailable. The call may have been
-    ///   stored anyway, so use [`JobQueue::enqueue_unique`] if you retry.
+    /// - `UNAVAILABLE` or `DEADLINE_EXCEEDED` if the store is unavailable. The job may have been stored anyway, so use
+    ///   [`JobQueue::enqueue_unique`] if you retry.
+    /// - `RESOURCE_EXHAUSTED` if the method's backlog is full (`delivery.max_backlog`).
+    /// - `PERMISSION_DENIED` if the module is not allowed to call the method.
+    /// - `INVALID_ARGUMENT` if the request exceeds 256 KiB, or the receiver's key is empty or longer than 1,024 bytes.
+    /// - `NOT_FOUND` if the job's key starts with a [deleted prefix](crate::PrefixDeleter).
     /// - `FAILED_PRECONDITION` if the call has a [reply method](Call::reply_to), which requires an entity.
-    /// - The errors of [`Outbox::send`](crate::Outbox::send).
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the call may or may not have been stored.
+    /// If the future is dropped, the job may or may not have been stored.
     pub async fn enqueue<Req, Res, Position, const METHOD: u32>(
         &self,
         call: Call<Req, Res, METHOD>,
-    ) -> Result<(), Status>
+    ) -> Result<JobId, Status>
     where
         R: Receives<METHOD, Position>,
     {
-        self.store(Bytes::new(), call.untyped()).await.map(drop)
+        let id = self.generate_id();
+        self.store(id.clone(), call.untyped()).await?;
+        Ok(id)
     }
 
-    /// Stores a call like [`JobQueue::enqueue`], unless a call to the same method has the same `id`. Returns `true` if
-    /// the call was stored.
+    /// Stores a job with the given ID, unless that is in use. Returns `true` if the job was stored.
     ///
-    /// An ID is in use while its call is pending or a dead letter, and for at least `store.dedupe_ttl` (one hour by
-    /// default) after the call was enqueued. Deleting a [key prefix](crate::PrefixDeleter) also deletes the calls whose
-    /// IDs start with it.
+    /// An ID is in use until its job has finished and the queue's [retention](Queue::retention) has passed. Deleting a
+    /// [key prefix](crate::PrefixDeleter) also deletes the jobs whose IDs start with it.
     ///
     /// # Errors
     ///
-    /// Returns `INVALID_ARGUMENT` if the ID is empty or longer than 1,024 bytes, `NOT_FOUND` if it starts with a deleted
-    /// prefix, and the errors of [`JobQueue::enqueue`].
+    /// - `INVALID_ARGUMENT` if the ID is empty, is longer than 256 bytes, contains a control character, or starts with
+    ///   `cron:` or `reply:`.
+    /// - `ALREADY_EXISTS` if a job of another method has the ID.
+    /// - The errors of [`JobQueue::enqueue`].
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the call may or may not have been stored. Calling this method again is safe.
-    pub fn enqueue_unique<Req, Res, Position, const METHOD: u32>(
+    /// If the future is dropped, the job may or may not have been stored. Calling this method again is safe.
+    pub async fn enqueue_unique<Req, Res, Position, const METHOD: u32>(
         &self,
-        id: &(impl AsKey + ?Sized),
+        id: &str,
         call: Call<Req, Res, METHOD>,
-    ) -> impl Future<Output = Result<bool, Status>> + Send
+    ) -> Result<bool, Status>
     where
         R: Receives<METHOD, Position>,
     {
-        let id = Key::new(id);
-        let call = call.untyped();
-        async move {
-            key_field::check("id", id.as_bytes())?;
-            self.store(Bytes::copy_from_slice(id.as_bytes()), call).await
+        if let Some(problem) = id_problem(id) {
+            return Err(Status::invalid_argument(problem));
+        }
+        let Some((node, job)) = self.store(id.to_owned().into(), call.untyped()).await? else { return Ok(true) };
+        match node.request("read a job", node.runner.store.job(id)).await? {
+            Some(row) if row.job.queue != job.queue => Err(Status::already_exists(format!(
+                "job ID {id:?} is in use by a job of `{}`; IDs must be unique across all methods",
+                row.job.queue
+            ))),
+            Some(row) => Ok(row.job.nonce == job.nonce),
+            None => Err(Status::unavailable(format!("job {id:?} was deleted while it was being enqueued; try again"))),
         }
     }
 
-    async fn store(&self, id: Bytes, call: Call) -> Result<bool, Status> {
-        check_key(&call)?;
-        check_request(&call)?;
+    /// Adds a job to a durable entity's current transaction, and returns its ID.
+    ///
+    /// The job exists if and only if the transaction commits. With [`Call::reply_to`], the entity receives the job's
+    /// outcome, even if the job is cancelled.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use outpost::{Entity, JobId, JobQueue};
+    /// # use outpost_docs::v1::{CounterCall, CounterHandle, Name};
+    ///
+    /// fn restart(jobs: &JobQueue<CounterHandle>, running: &mut Entity<Option<JobId>>) -> Result<(), tonic::Status> {
+    ///     if let Some(previous) = running.take() {
+    ///         jobs.cancel_in(running, &previous)?;
+    ///     }
+    ///     let id = jobs.enqueue_in(running, CounterCall::add(&Name { name: "ada".into() }))?;
+    ///     **running = Some(id);
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns `INTERNAL` if the module's entities are not durable, and the errors of
+    /// [`Outbox::send`](crate::Outbox::send).
+    pub fn enqueue_in<T, Req, Res, Position, const METHOD: u32>(
+        &self,
+        entity: &mut Entity<T>,
+        call: Call<Req, Res, METHOD>,
+    ) -> Result<JobId, Status>
+    where
+        R: Receives<METHOD, Position>,
+    {
+        let mut call = call.untyped();
+        self.check(&call)?;
+        if let Some(node) = self.node() {
+            node.check_durable()?;
+            check_reply_method(&node.context, &node.runner.routes, &call)?;
+        }
+        let id = self.generate_id();
+        call.options.job = Some(JobAction::Enqueue(id.clone()));
+        add_to_transaction(entity, vec![call])?;
+        Ok(id)
+    }
+
+    /// Returns a job, or `None` if it doesn't exist or this module is not allowed to call its method.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UNAVAILABLE` or `DEADLINE_EXCEEDED` if the store is unavailable.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
+    pub async fn get(&self, id: &str) -> Result<Option<Job>, Status> {
+        let Some(node) = self.node() else { return Ok(None) };
+        Ok(node.find(id).await?.map(describe))
+    }
+
+    /// Cancels a job. Returns `false` if [`JobQueue::get`] doesn't find it, or if it has already finished.
+    ///
+    /// If the job is running, its method's future is dropped, and it cannot add to its output any more.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UNAVAILABLE` or `DEADLINE_EXCEEDED` if the store is unavailable. The job may have been cancelled anyway.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the job may or may not have been cancelled.
+    pub async fn cancel(&self, id: &str) -> Result<bool, Status> {
+        let Some(node) = self.node() else { return Ok(false) };
+        if node.find(id).await?.is_none() {
+            return Ok(false);
+        }
+        node.request("cancel a job", node.runner.cancel(id)).await
+    }
+
+    /// Cancels a job if and when a durable entity's current transaction commits.
+    ///
+    /// This has no effect on a job that has finished, or that another module has enqueued.
+    ///
+    /// See [`JobQueue::enqueue_in`] for an example.
+    ///
+    /// # Errors
+    ///
+    /// Returns `INTERNAL` if the module's entities are not durable, `INVALID_ARGUMENT` if no job can have the ID, and
+    /// `RESOURCE_EXHAUSTED` if the transaction is too large.
+    pub fn cancel_in<T>(&self, entity: &mut Entity<T>, id: &str) -> Result<(), Status> {
+        if let Some(problem) = id_problem(id) {
+            return Err(Status::invalid_argument(problem));
+        }
+        if let Some(node) = self.node() {
+            node.check_durable()?;
+        }
+        add_to_transaction(entity, vec![Call::cancellation(id.to_owned().into())])
+    }
+
+    /// Stores the limits for one [key](Queue::key) of a method, which replace the per-key limits of its queue.
+    ///
+    /// `queue` only names the method. Pass [`JobLimits::new`] to go back to the limits that were declared.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use outpost::{JobLimits, JobQueue, Queue};
+    /// # use outpost_docs::v1::{CounterCall, CounterHandle};
+    ///
+    /// async fn upgrade(jobs: &JobQueue<CounterHandle>, tenant: &str) -> Result<(), tonic::Status> {
+    ///     jobs.set_limits(Queue::new(CounterCall::add), tenant, JobLimits::new().concurrency(20)).await
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// - `FAILED_PRECONDITION` unless the method has a queue with a key.
+    /// - `INVALID_ARGUMENT` if the rate has a zero in it, or if the queue is ordered and the concurrency exceeds 1.
+    /// - `PERMISSION_DENIED` if the module is not allowed to call the method.
+    /// - `UNAVAILABLE` or `DEADLINE_EXCEEDED` if the store is unavailable.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the limits may or may not have been stored.
+    pub async fn set_limits<Req>(
+        &self,
+        queue: Queue<Req>,
+        key: &(impl AsKey + Sync + ?Sized),
+        limits: JobLimits,
+    ) -> Result<(), Status> {
+        let method = queue.method();
+        if let Some(problem) = limits.rate_problem() {
+            return Err(Status::invalid_argument(format!("invalid limits for `{method}`: {problem}")));
+        }
+        let Some(node) = self.node() else { return Ok(()) };
+        node.context.channel().check(method)?;
+        let Some(options) = node.runner.routes.queues.get(method).filter(|options| options.key.is_some()) else {
+            return Err(Status::failed_precondition(format!(
+                "cannot set the limits for a key of `{method}`; give the method a queue with `.key(|request| ...)`"
+            )));
+        };
+        if options.is_ordered == Some(true) && limits.concurrency > Some(1) {
+            let problem = "its queue is ordered, so the concurrency of a key cannot exceed 1";
+            return Err(Status::invalid_argument(format!("invalid limits for `{method}`: {problem}")));
+        }
+        let group = node.runner.limit_group(options);
+        let key = stored_key(Key::new(key).as_bytes());
+        let is_default = limits == JobLimits::new();
+        let json = if is_default { String::new() } else { serde_json::to_string(&limits).expect("limits are numbers") };
+        node.request("store a key's limits", node.runner.store.set_key_limits(&group.name, &key, &json)).await?;
+        for queue in &group.queues {
+            node.runner.announce(queue);
+        }
+        Ok(())
+    }
+
+    fn node(&self) -> Option<&NodeJobs> {
+        match &self.0 {
+            Destination::Node(node) => Some(node),
+            Destination::Detached(_) => None,
+        }
+    }
+
+    fn generate_id(&self) -> JobId {
+        JobId::generate(self.node().map_or(Timestamp::MIN, |node| node.runner.clock.now()))
+    }
+
+    fn check(&self, call: &Call) -> Result<(), Status> {
+        check_key(call)?;
+        check_request(call)?;
+        let Some(node) = self.node() else { return Ok(()) };
+        node.context.channel().check(&call.method)?;
+        new_job::check_backlog(&node.runner, &call.method)
+    }
+
+    /// Inserts a job unless its ID is in use. Returns what was sent to the store, or `None` if the queue is detached.
+    async fn store(&self, id: JobId, mut call: Call) -> Result<Option<(&NodeJobs, Arc<NewJob>)>, Status> {
+        self.check(&call)?;
         if call.options.reply_to.is_some() {
             return Err(Status::failed_precondition(format!(
-                "cannot enqueue a call to `{}` that has a reply method; send it from an entity with `Outbox::send`",
+                "cannot enqueue a call to `{}` that has a reply method; enqueue it from an entity with \
+                 `JobQueue::enqueue_in`",
                 call.method
             )));
         }
-        let context = match &self.0 {
-            Destination::Cluster(context) => context,
+        let node = match &self.0 {
+            Destination::Node(node) => node,
             Destination::Detached(calls) => {
                 calls.lock().push(call);
-                return Ok(true);
+                return Ok(None);
             }
         };
-        context.channel().check(&call.method)?;
-        let schedule = call.options.schedule(context.clock.now());
-        let request = EnqueueRequest {
-            method: call.method,
-            request: call.request,
-            trace: call.trace,
-            sender: context.module().module().to_owned(),
-            id,
-            not_before_ms: schedule.not_before.map(|time| time.0),
-            deadline_ms: schedule.deadline.map(|time| time.0),
-        };
-        let mut client = QueuesClient::new(context.channel());
-        match timeout(ENQUEUE_TIMEOUT, Box::pin(client.enqueue(request))).await {
-            Ok(response) => Ok(!response?.get_ref().is_duplicate),
-            Err(_) => Err(Status::deadline_exceeded(format!("timed out after {ENQUEUE_TIMEOUT:?} enqueuing a call"))),
+        call.options.job = Some(JobAction::Enqueue(id));
+        let job = Arc::new(new_job::build(&node.context, &node.runner, &[], call));
+        if node.runner.is_deleted(&job) {
+            return Err(Status::not_found(
+                "cannot enqueue the job, because its ID or key starts with a deleted prefix",
+            ));
+        }
+        let stored = node.request("enqueue a job", node.runner.store.enqueue(Arc::clone(&job))).await;
+        // Even a failed statement may have taken effect.
+        node.runner.announce_job(&job);
+        stored.map(|()| Some((&**node, job)))
+    }
+}
+
+impl NodeJobs {
+    fn check_durable(&self) -> Result<(), Status> {
+        if self.has_durable_entities {
+            return Ok(());
+        }
+        Err(Status::internal(
+            "cannot commit a job with an entity that is not durable; use `JobQueue::enqueue` or `JobQueue::cancel`",
+        ))
+    }
+
+    async fn find(&self, id: &str) -> Result<Option<JobRow>, Status> {
+        if id_problem(id).is_some() {
+            return Ok(None);
+        }
+        let row = self.request("read a job", self.runner.store.job(id)).await?;
+        Ok(row.filter(|row| self.context.channel().check(&row.job.queue).is_ok()))
+    }
+
+    /// Runs a store request. The error leaves out the cause, since it may be passed on to a client.
+    async fn request<T>(
+        &self,
+        action: &str,
+        request: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, Status> {
+        chain::wait_until_durable().await?;
+        match timeout(STORE_TIMEOUT, request).await {
+            Ok(Ok(output)) => Ok(output),
+            Ok(Err(error)) => {
+                // An outage is logged once for the whole node.
+                if !self.runner.store.is_unreachable() {
+                    tracing::warn!(module = %self.context.module(), "failed to {action}: {error}");
+                }
+                Err(Status::unavailable(format!("failed to {action}; run `outpost status` for details")))
+            }
+            Err(_) => Err(Status::deadline_exceeded(format!("failed to {action} within {STORE_TIMEOUT:?}"))),
         }
     }
 }
@@ -161,10 +408,15 @@ impl<R: Receivers> JobQueue<R> {
 impl<R: Receivers> Parameter for JobQueue<R> {
     fn declare(requirements: &mut Requirements) {
         R::declare(&mut requirements.services);
-        requirements.services.push(SERVICE_NAME);
+        requirements.uses_jobs = true;
     }
 
     fn take(inputs: &mut FactoryInputs) -> Self {
-        Self(Destination::Cluster(inputs.context.clone()), PhantomData)
+        let node = NodeJobs {
+            context: inputs.context.clone(),
+            runner: JobRunner::of(&inputs.context),
+            has_durable_entities: inputs.rows.is_some(),
+        };
+        Self(Destination::Node(Opaque::new(node)), PhantomData)
     }
 }

@@ -6,15 +6,19 @@ use data_encoding::HEXLOWER;
 use outpost_call::call::receivers::{Receivers, Receives};
 use outpost_call::{call::shard::key_field, context::wire::Event};
 use outpost_core::util::Opaque;
-use outpost_module::{Broadcast, Context, FactoryInputs, Parameter, Requirements, factory::EventType};
+use outpost_module::{
+    Broadcast, Context, FactoryInputs, Parameter, Requirements, delivery::routes::MethodRoutes, factory::EventType,
+    jobs::runner::JobRunner,
+};
 use outpost_proto::shard::{AsKey, Key};
-use outpost_store::schema::qualify;
+use outpost_store::{engine::StoreValue, jobs::row::NewJob, schema::qualify};
 use tonic::Status;
 use twox_hash::XxHash3_64;
 
 use crate::delivery::{
     call::Call,
     events::{CommitNotification, Dispatcher},
+    new_job,
     routes::OutboxRoutes,
 };
 use crate::value::Entity;
@@ -82,6 +86,7 @@ pub struct Outbox<R = ()>(Option<Opaque<OutboxInner>>, PhantomData<R>);
 struct OutboxInner {
     context: Context,
     routes: Arc<OutboxRoutes>,
+    jobs: Arc<JobRunner>,
     /// The shard's dispatcher, or `None` if the module manages its own tables.
     dispatcher: Option<Arc<Dispatcher>>,
     written: Broadcast<CommitNotification>,
@@ -103,11 +108,12 @@ impl<R> Outbox<R> {
     ///
     /// # Errors
     ///
-    /// - `RESOURCE_EXHAUSTED` if the request exceeds 256 KiB, the transaction would send more than 4 MiB in total, or
-    ///   the backlog for the receiver is full (`delivery.max_backlog`).
+    /// - `RESOURCE_EXHAUSTED` if the transaction would send more than 4 MiB in total, or the backlog for the receiver is
+    ///   full (`delivery.max_backlog`).
     /// - `PERMISSION_DENIED` if the module is not allowed to call the method.
-    /// - `INVALID_ARGUMENT` if the receiver's key is empty or longer than 1,024 bytes.
-    /// - `INTERNAL` if the call's [reply method](Call::reply_to) belongs to another module.
+    /// - `INVALID_ARGUMENT` if the request exceeds 256 KiB, or the receiver's key is empty or longer than 1,024 bytes.
+    /// - `INTERNAL` if the call's [reply method](Call::reply_to) belongs to another module, or if it has a
+    ///   [priority](Call::priority), which requires a [`JobQueue`](crate::JobQueue).
     pub fn send<T, Req, Res, Position, const METHOD: u32>(
         &self,
         entity: &mut Entity<T>,
@@ -118,17 +124,15 @@ impl<R> Outbox<R> {
     {
         let call = call.untyped();
         check_key(&call)?;
+        if call.options.priority != 0 {
+            return Err(Status::internal(format!(
+                "invalid call to `{}`: only jobs have a priority; use `JobQueue::enqueue_in`",
+                call.method
+            )));
+        }
         if let Some(inner) = &self.0 {
             inner.context.channel().check(&call.method)?;
-            if let Some(reply_to) = call.options.reply_to
-                && inner.routes.module_of(reply_to) != inner.context.module().module()
-            {
-                return Err(Status::internal(format!(
-                    "invalid reply method `{reply_to}`: a reply goes to the entity that sent the call, so the method \
-                     must belong to module `{}`",
-                    inner.context.module().module()
-                )));
-            }
+            check_reply_method(&inner.context, &inner.routes.methods, &call)?;
         }
         self.send_all(entity, vec![call])
     }
@@ -138,17 +142,37 @@ impl<R> Outbox<R> {
             check_request(call)?;
             let Some(inner) = &self.0 else { continue };
             let dispatcher = inner.dispatcher.as_ref().ok_or_else(|| Status::internal(NOT_DURABLE))?;
-            dispatcher.check_backlog(&call.method)?;
+            if inner.routes.methods.needs_job(&call.method) {
+                new_job::check_backlog(&inner.jobs, &call.method)?;
+            } else {
+                dispatcher.check_backlog(&call.method)?;
+            }
         }
-        let requests = entity.sent_bytes() + calls.iter().map(|call| call.request.len()).sum::<usize>();
-        let bytes = requests + ENTRY_OVERHEAD * (entity.sent().len() + calls.len());
-        if bytes > MAX_SENT_BYTES {
-            return Err(Status::resource_exhausted(format!(
-                "events and calls in this transaction total {bytes} bytes, which exceeds the limit of {MAX_SENT_BYTES}"
-            )));
-        }
-        entity.send(calls);
-        Ok(())
+        add_to_transaction(entity, calls)
+    }
+}
+
+/// Adds calls to an entity's transaction, unless they would make it too large.
+pub(super) fn add_to_transaction<T>(entity: &mut Entity<T>, calls: Vec<Call>) -> Result<(), Status> {
+    let requests = entity.sent_bytes() + calls.iter().map(|call| call.request.len()).sum::<usize>();
+    let bytes = requests + ENTRY_OVERHEAD * (entity.sent().len() + calls.len());
+    if bytes > MAX_SENT_BYTES {
+        return Err(Status::resource_exhausted(format!(
+            "events and calls in this transaction total {bytes} bytes, which exceeds the limit of {MAX_SENT_BYTES}"
+        )));
+    }
+    entity.send(calls);
+    Ok(())
+}
+
+pub(super) fn check_reply_method(context: &Context, routes: &MethodRoutes, call: &Call) -> Result<(), Status> {
+    let module = context.module().module();
+    match call.options.reply_to {
+        Some(reply_to) if routes.module_of(reply_to) != module => Err(Status::internal(format!(
+            "invalid reply method `{reply_to}`: a reply goes to the entity that sent the call, so the method must \
+             belong to module `{module}`"
+        ))),
+        _ => Ok(()),
     }
 }
 
@@ -169,9 +193,9 @@ pub(super) fn check_request(call: &Call) -> Result<(), Status> {
     let Call { method, request, .. } = call;
     match request.len() {
         0..=MAX_REQUEST_BYTES => Ok(()),
-        size => Err(Status::resource_exhausted(format!(
-            "message for `{method}` is {size} bytes, which exceeds the outbox limit of {MAX_REQUEST_BYTES}; store the \
-             payload elsewhere and send its ID instead"
+        size => Err(Status::invalid_argument(format!(
+            "message for `{method}` is {size} bytes, which exceeds the limit of {MAX_REQUEST_BYTES} for a stored call; \
+             store the payload elsewhere and send its ID instead"
         ))),
     }
 }
@@ -186,6 +210,7 @@ impl<R: Receivers> Parameter for Outbox<R> {
         let inner = OutboxInner {
             context: inputs.context.clone(),
             routes: inputs.context.shared.get().expect("every module with an outbox has a routing table"),
+            jobs: JobRunner::of(&inputs.context),
             dispatcher: Dispatcher::of(inputs),
             written: Broadcast::of(&inputs.topics),
         };
@@ -245,7 +270,7 @@ impl<M: Event> Topic<M> {
     ///
     /// # Errors
     ///
-    /// Returns `RESOURCE_EXHAUSTED` if one of the size or backlog limits described in [`Outbox::send`] is exceeded.
+    /// Returns an error if one of the size or backlog limits described in [`Outbox::send`] is exceeded.
     pub fn publish<T>(&self, entity: &mut Entity<T>, event: &M) -> Result<(), Status> {
         self.outbox.send_all(entity, self.calls(event)?)
     }
@@ -293,8 +318,7 @@ impl<M: Event> Topic<M> {
     ///
     /// # Errors
     ///
-    /// - `INVALID_ARGUMENT` if the key is empty or longer than 1,024 bytes.
-    /// - `RESOURCE_EXHAUSTED` if the event exceeds 256 KiB.
+    /// - `INVALID_ARGUMENT` if the key is empty or longer than 1,024 bytes, or the event exceeds 256 KiB.
     /// - `FAILED_PRECONDITION` if the node's store is not PostgreSQL, or if the module has durable entities.
     /// - `UNAVAILABLE` if no node in the cluster has connected to the store yet.
     pub fn statement(&self, key: &(impl AsKey + ?Sized), event: &M) -> Result<Publication, Status> {
@@ -318,47 +342,77 @@ impl<M: Event> Topic<M> {
                  module's tables",
             ));
         };
-        let store = inner.context.recorded_store();
-        let lanes = calls.iter().map(|call| inner.routes.lane(call)).collect();
-        let written = CommitNotification { hash: key.key_hash().into(), lanes, methods: self.subscribers.to_vec() };
-        let sql = qualify(&insert(inner, &store, &key, &calls), schema);
-        Ok(Publication { sql, notification: Some((inner.clone(), written)) })
+        let mut jobs = Vec::new();
+        let mut entries = Vec::new();
+        let mut written = CommitNotification { hash: key.key_hash().into(), ..CommitNotification::default() };
+        for call in calls {
+            if inner.routes.methods.needs_job(&call.method) {
+                jobs.push(new_job::build(&inner.context, &inner.jobs, key.as_bytes(), call));
+            } else {
+                written.lanes.push(inner.routes.lane(&call).to_owned());
+                written.methods.push(call.method.clone());
+                entries.push(call);
+            }
+        }
+        let sql = qualify(&insert(inner, &key, &entries, &jobs), schema);
+        Ok(Publication { sql, notification: Some(PendingNotice { outbox: inner.clone(), written, jobs }) })
     }
 }
 
 /// No-op statement returned when an event has no subscribers.
 const NOOP_SQL: &str = "SELECT 1";
 
-/// Builds the `INSERT` statement for an event, with one row per subscriber.
+/// Builds the `INSERT` statement for an event, with an outbox entry or a job for each subscriber.
 ///
 /// Interpolating the values is safe because each is a number, a hex string or a name that requires no escaping.
-fn insert(inner: &OutboxInner, store: &str, key: &Key, calls: &[Call]) -> String {
-    let Some(first) = calls.first() else { return NOOP_SQL.to_owned() };
+fn insert(inner: &OutboxInner, key: &Key, entries: &[Call], jobs: &[NewJob]) -> String {
+    // The advisory lock is held until commit, so the sequence numbers for a key are assigned in commit order.
+    let dispatcher = inner.routes.dispatcher.as_str();
+    let lock = XxHash3_64::oneshot(&[dispatcher.as_bytes(), b" ", key.as_bytes()].concat()).cast_signed();
+    let mut sql = format!("WITH turn AS MATERIALIZED (SELECT pg_advisory_xact_lock({lock}))");
+    // If this runs against a database other than the cluster's store, the first column is NULL and the insert fails.
+    let in_store = format!("FROM outpost_store WHERE id = {}", text_literal(&inner.context.recorded_store()));
+    for (index, job) in jobs.iter().enumerate() {
+        let [id, others @ ..] = job.values().map(|value| literal(&value));
+        let others = others.join(", ");
+        let _ = write!(sql, ", job{index} AS ({} SELECT (SELECT {id} {in_store}), {others} FROM turn)", NewJob::INSERT);
+    }
+    let Some(first) = entries.first() else { return format!("{sql} {NOOP_SQL}") };
     let mut rows = String::new();
-    for call in calls {
+    for call in entries {
         let comma = if rows.is_empty() { "" } else { ", " };
         let method = &call.method;
         let receiver = inner.routes.lane(call);
-        let stream = HEXLOWER.encode(&inner.routes.stream(key, call, None));
-        let request = HEXLOWER.encode(&call.request);
-        let _ = write!(rows, "{comma}('{receiver}', '{stream}', '{method}', {}, '{request}')", rand::random::<i64>());
+        let stream = bytes_literal(&inner.routes.stream(key, call, None));
+        let request = bytes_literal(&call.request);
+        let _ = write!(rows, "{comma}('{receiver}', {stream}, '{method}', {}, {request})", rand::random::<i64>());
     }
-    let dispatcher = &inner.routes.dispatcher;
-    let lock = XxHash3_64::oneshot(&[dispatcher.as_str().as_bytes(), b" ", key.as_bytes()].concat()).cast_signed();
     let hash = key.key_hash();
-    let key = HEXLOWER.encode(key.as_bytes());
-    let store = HEXLOWER.encode(store.as_bytes());
-    let trace = HEXLOWER.encode(first.trace.as_bytes());
+    let key = bytes_literal(key.as_bytes());
+    let trace = text_literal(&first.trace);
     let at_ms = inner.context.clock.now().0;
-    // The advisory lock is held until commit, so the sequence numbers for a key are assigned in commit order. If this
-    // runs against a database other than the cluster's store, the module subquery yields NULL and the insert fails.
     format!(
-        "WITH turn AS MATERIALIZED (SELECT pg_advisory_xact_lock({lock})) INSERT INTO outpost_outbox SELECT (SELECT \
-         '{dispatcher}' FROM outpost_store WHERE id = encode(decode('{store}', 'hex'), 'escape')), {hash}, receiver, \
-         decode(stream, 'hex'), nextval('outpost_outbox_numbers'::regclass), nonce, {at_ms}, \
-         decode(request, 'hex'), convert_from(decode('{trace}', 'hex'), 'UTF8'), '', 0, method, \
-         decode('{key}', 'hex') FROM turn, (VALUES {rows}) AS subscriber(receiver, stream, method, nonce, request)"
+        "{sql} INSERT INTO outpost_outbox SELECT (SELECT '{dispatcher}' {in_store}), {hash}, receiver, stream, \
+         nextval('outpost_outbox_numbers'::regclass), nonce, {at_ms}, request, {trace}, '', 0, method, {key} \
+         FROM turn, (VALUES {rows}) AS subscriber(receiver, stream, method, nonce, request)"
     )
+}
+
+fn literal(value: &StoreValue) -> String {
+    match value {
+        StoreValue::Number(number) => number.to_string(),
+        StoreValue::Text(text) => text_literal(text),
+        StoreValue::Bytes(bytes) => bytes_literal(bytes),
+        StoreValue::Null | StoreValue::Array(_) => unreachable!("a job has neither optional nor array columns"),
+    }
+}
+
+fn bytes_literal(bytes: &[u8]) -> String {
+    format!("decode('{}', 'hex')", HEXLOWER.encode(bytes))
+}
+
+fn text_literal(text: &str) -> String {
+    format!("convert_from({}, 'UTF8')", bytes_literal(text.as_bytes()))
 }
 
 /// An event that is ready to be published in a module's own database transaction.
@@ -380,7 +434,15 @@ fn insert(inner: &OutboxInner, store: &str, key: &Key, calls: &[Call]) -> String
 #[must_use]
 pub struct Publication {
     sql: String,
-    notification: Option<(Opaque<OutboxInner>, CommitNotification)>,
+    notification: Option<PendingNotice>,
+}
+
+/// What the nodes are told once a [`Publication`] has been committed.
+#[derive(Debug)]
+struct PendingNotice {
+    outbox: Opaque<OutboxInner>,
+    written: CommitNotification,
+    jobs: Vec<NewJob>,
 }
 
 impl Publication {
@@ -397,10 +459,12 @@ impl Publication {
 
 impl Drop for Publication {
     fn drop(&mut self) {
-        if let Some((inner, written)) = self.notification.take() {
-            // The notification is far below the message size limit, so the error can be ignored.
-            let _ = inner.written.send(inner.routes.dispatcher.as_str(), written);
+        let Some(PendingNotice { outbox, written, jobs }) = self.notification.take() else { return };
+        for job in &jobs {
+            outbox.jobs.announce_job(job);
         }
+        // The notification is far below the message size limit, so the error can be ignored.
+        let _ = outbox.written.send(outbox.routes.dispatcher.as_str(), written);
     }
 }
 

@@ -18,12 +18,10 @@ use super::call::Call;
 ///
 /// # Limits
 ///
-/// Concurrency and rate limits hold for the whole cluster, and count attempts, including retries. They are enforced by
-/// the built-in `outpost-queues` module. Limited calls wait while that module is unavailable. When it moves, attempts
-/// that count toward a concurrency limit are cancelled and run again, which doesn't use up an attempt.
+/// Concurrency and rate limits hold for the whole cluster, and count attempts, including retries.
 ///
-/// With a limit or a [key](Queue::key), the method's calls wait separately from those to the module's other methods, so
-/// they are no longer ordered relative to them.
+/// If a queue has a limit or a [key](Queue::key), events and one-way calls to its method are stored as jobs. They lose
+/// their order unless the queue is [ordered](Queue::ordered).
 ///
 /// # Examples
 ///
@@ -172,8 +170,37 @@ impl<R> Queue<R> {
 
     /// Delivers every call to the method as if it were [unordered](Call::unordered). This also applies to events.
     pub fn unordered(mut self) -> Self {
-        self.options.is_unordered = true;
+        self.options.is_ordered = Some(false);
         self
+    }
+
+    /// Runs the jobs with the same [key](Queue::key) one at a time, in the order in which they were committed.
+    ///
+    /// A job that is waiting for a retry or is a dead letter holds up the later ones with its key. A
+    /// [delayed](Call::after) job only takes its place in the order once it is due.
+    pub fn ordered(mut self) -> Self {
+        self.options.is_ordered = Some(true);
+        self
+    }
+
+    /// Makes all jobs with the same [key](Queue::key) wait when one of them returns `retry_after`.
+    ///
+    /// Use this if the key stands for a host or an account that can ask you to back off.
+    pub fn pause_on_retry_after(mut self) -> Self {
+        self.options.pauses_on_retry_after = true;
+        self
+    }
+
+    /// Sets how long a finished job and its output are kept. Its ID stays in use for that time.
+    ///
+    /// Defaults to 24 hours, and must be at least one minute. Dead letters are kept until they are retried or cancelled.
+    pub fn retention(mut self, retention: Duration) -> Self {
+        self.options.retention = Some(retention);
+        self
+    }
+
+    pub(super) fn method(&self) -> &str {
+        &self.options.method
     }
 }
 

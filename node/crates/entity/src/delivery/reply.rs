@@ -4,6 +4,7 @@ use std::{fmt, marker::PhantomData};
 
 use bytes::Bytes;
 use outpost_call::context::wire::Decode as _;
+use outpost_module::delivery::outcome::Outcome;
 use outpost_module::service::{
     definition::RequestDefinition,
     envelope::{JsonRequest, JsonResponse, Returns},
@@ -11,11 +12,6 @@ use outpost_module::service::{
 use outpost_proto::v1::{self as wire, reply};
 use prost::Message;
 use tonic::{Code, Status};
-
-/// Maximum size of a response that is stored for a reply, in bytes.
-const MAX_RESPONSE_BYTES: usize = 1 << 20;
-/// Maximum size of the message and of the details of an error that is stored for a reply, in bytes.
-const MAX_ERROR_BYTES: usize = 16 << 10;
 
 /// The result of a call that was sent with [`Call::reply_to`](crate::delivery::call::Call::reply_to).
 ///
@@ -55,26 +51,6 @@ pub struct Reply<Req, Res> {
     pub request: Req,
     /// How the call ended.
     pub outcome: Outcome<Res>,
-}
-
-/// How a call with a [`Reply`] ended. The call is never attempted again.
-#[derive(Debug, Clone)]
-#[expect(clippy::exhaustive_enums, reason = "a saga has to handle every outcome")]
-pub enum Outcome<Res> {
-    /// The method returned this response. If it belongs to a durable entity, its change has been committed.
-    Done(Res),
-    /// The method refused the call, or the call ran out of time or attempts without taking effect.
-    ///
-    /// To get the error of a Rust method, use `Refusal::from_status`.
-    ///
-    /// If the receiver is a durable entity, its change has not been committed and never will be, even if an attempt is
-    /// still running (INV-26). The only exception is an error wrapped in [`commit_anyway`](outpost_call::context::error_marks::commit_anyway).
-    Failed(Status),
-    /// The call did not succeed as far as the sender knows, but an attempt may have taken effect, or may still be
-    /// running. Compensate for it, or look up what happened.
-    ///
-    /// A call to a durable entity never has this outcome.
-    Unknown(Status),
 }
 
 impl<Req, Res> Reply<Req, Res> {
@@ -151,38 +127,6 @@ fn check_stored<R>(stored: Bytes, decode: fn(wire::Reply) -> Result<R, Status>) 
 
 fn to_status(error: reply::Error) -> Status {
     Status::with_details(Code::from(error.code), error.message, error.details)
-}
-
-fn to_error(status: &Status) -> reply::Error {
-    let message = status.message();
-    let details = if status.details().len() <= MAX_ERROR_BYTES { status.details() } else { &[] };
-    reply::Error {
-        code: status.code().into(),
-        message: message[..message.floor_char_boundary(MAX_ERROR_BYTES)].to_owned(),
-        details: Bytes::copy_from_slice(details),
-    }
-}
-
-impl Outcome<Bytes> {
-    /// Returns the part of a reply that is stored when a call to `method` ends.
-    pub(crate) fn to_wire(&self, method: &str) -> wire::Reply {
-        let outcome = match self {
-            Self::Done(response) => reply::Outcome::Done(response.clone()),
-            Self::Failed(status) => reply::Outcome::Failed(to_error(status)),
-            Self::Unknown(status) => reply::Outcome::Unknown(to_error(status)),
-        };
-        wire::Reply { method: method.to_owned(), outcome: Some(outcome), ..wire::Reply::default() }
-    }
-}
-
-/// Returns an error if a response of `size` bytes is too large to be stored for a reply.
-pub(crate) fn check_response_size(size: usize) -> Result<(), Status> {
-    if size <= MAX_RESPONSE_BYTES {
-        return Ok(());
-    }
-    Err(Status::out_of_range(format!(
-        "response is {size} bytes, which exceeds the limit of {MAX_RESPONSE_BYTES} for a reply"
-    )))
 }
 
 /// An entity method that receives the [`Reply`] to a [`Call`](crate::delivery::call::Call) with the same type parameters.

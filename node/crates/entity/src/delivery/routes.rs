@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use indexmap::{IndexMap, IndexSet};
-use outpost_call::call::{channel::DeclaredCalls, shard::key_field::KeyReader};
+use indexmap::IndexMap;
+use outpost_call::call::channel::DeclaredCalls;
 use outpost_core::config::SchemaName;
-use outpost_module::{queue_options::QueueOptions, service::definition::EventAdapter};
+use outpost_module::{delivery::routes::MethodRoutes, service::definition::EventAdapter};
 use outpost_proto::{
     id::{ModuleName, Timestamp},
     shard::Key,
@@ -27,16 +27,7 @@ pub struct OutboxRoutes {
     pub subscribers: IndexMap<String, Vec<String>>,
     /// The conversion of an event for each subscriber that is defined in Rust, indexed by method path.
     pub event_adapters: IndexMap<String, EventAdapter>,
-    /// Names of the receiving modules, indexed by service name.
-    pub receivers: IndexMap<String, String>,
-    /// Key extractors, indexed by method path.
-    pub keys: IndexMap<String, KeyReader>,
-    /// The declared queues, indexed by method path.
-    pub queues: IndexMap<String, Arc<QueueOptions>>,
-    /// Paths of the methods that commit their change and the end of the call in one transaction.
-    pub transactional: IndexSet<String>,
-    /// The sender's methods that receive replies whose own method is missing, indexed by service name.
-    pub reply_fallbacks: IndexMap<String, String>,
+    pub methods: Arc<MethodRoutes>,
     /// The schema of the node's store, or `None` if the node doesn't use PostgreSQL.
     pub postgres_schema: Option<SchemaName>,
 }
@@ -46,31 +37,9 @@ impl OutboxRoutes {
         self.sender.module != self.dispatcher
     }
 
-    /// Returns the sender's method that receives the replies to a `method` that this version doesn't have.
-    pub(super) fn reply_fallback(&self, method: &str) -> Option<&String> {
-        self.reply_fallbacks.get(service_of(method))
-    }
-
-    /// Returns the routing key of an encoded request, or `None` if the method has no key.
-    pub(super) fn receiver_key(&self, method: &str, request: &[u8]) -> Option<Key> {
-        self.keys.get(method)?.read(request).ok()
-    }
-
-    /// Returns the lane that a call waits in: `MODULE`, or `MODULE/SERVICE/METHOD#KEY` if its queue has limits or a key.
-    pub(crate) fn lane(&self, call: &Call) -> String {
-        let module = self.module_of(&call.method);
-        match self.queues.get(&call.method) {
-            Some(queue) if queue.has_limits() || queue.key.is_some() => {
-                let key = XxHash3_64::oneshot(queue.key_of(&call.request).as_bytes());
-                format!("{module}{}#{key:x}", call.method)
-            }
-            _ => module.to_owned(),
-        }
-    }
-
-    /// Returns the name of the module that implements `method`, or `method` itself if it is unknown.
-    pub(crate) fn module_of<'a>(&'a self, method: &'a str) -> &'a str {
-        self.receivers.get(service_of(method)).map_or(method, String::as_str)
+    /// Returns the lane that a call waits in, which is the name of the receiving module.
+    pub(crate) fn lane<'a>(&'a self, call: &'a Call) -> &'a str {
+        self.methods.module_of(&call.method)
     }
 
     /// Returns the stream ID for a call. Calls in the same lane with the same stream ID are delivered in order.
@@ -81,16 +50,12 @@ impl OutboxRoutes {
         let is_unordered = call.options.is_unordered
             || call.options.start.is_some()
             || deadline.is_some()
-            || self.queues.get(&call.method).is_some_and(|queue| queue.is_unordered);
+            || self.methods.queues.get(&call.method).is_some_and(|queue| queue.is_ordered == Some(false));
         if is_unordered {
             return entry::unique_stream(deadline);
         }
-        let receiver = self.receiver_key(&call.method, &call.request);
+        let receiver = self.methods.receiver_key(&call.method, &call.request);
         let seed = XxHash3_64::oneshot(sender.as_bytes());
         XxHash3_64::oneshot_with_seed(seed, receiver.as_ref().map_or(&[], Key::as_bytes)).to_be_bytes().to_vec()
     }
-}
-
-fn service_of(method: &str) -> &str {
-    method.split('/').nth(1).unwrap_or_default()
 }

@@ -1,7 +1,10 @@
 //! Reads a sample of the calls in the store, so that a new version can check that it understands them (INV-18).
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use outpost_proto::{id::Timestamp, shard::HashRange};
+use outpost_module::jobs::is_reply_id;
+use outpost_proto::{delivery::JobState, id::Timestamp, shard::HashRange};
 use outpost_store::{database::StoreDatabase, engine::StoreError, scans::DueCursor};
 use prost::Message as _;
 
@@ -27,6 +30,7 @@ pub async fn stored_calls(
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<Vec<StoredCall>, StoreError> {
     let mut calls = Vec::new();
+    let mut methods = BTreeSet::new();
     for (method, sender, _) in database.pending_methods().await? {
         if !is_wanted(&method) {
             continue;
@@ -34,6 +38,15 @@ pub async fn stored_calls(
         for entry in database.sample_entries(&sender, &method, CALLS).await? {
             let request = entry.method_request();
             calls.push(StoredCall { method: method.clone(), request, is_reply: entry.reply.is_some() });
+        }
+        methods.insert(method);
+    }
+    for method in methods {
+        for state in [JobState::Scheduled, JobState::Ready, JobState::Running] {
+            for row in database.unfinished_jobs(state, Some(&method), CALLS as usize).await? {
+                let is_reply = is_reply_id(&row.job.id);
+                calls.push(StoredCall { method: method.clone(), request: row.job.payload.request, is_reply });
+            }
         }
     }
     for module in modules {

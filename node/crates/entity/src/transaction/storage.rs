@@ -45,6 +45,7 @@ use super::{
 use crate::delivery::{
     call::Call,
     events::{Dispatcher, StagedEntries},
+    new_job,
     reminders::reminder::{SavedReminders, earliest_needed},
 };
 use crate::{
@@ -326,6 +327,7 @@ impl EntityStorage {
         PreparedChange { mut change, before, after }: PreparedChange,
         sent: Vec<Call>,
     ) -> impl Future<Output = Result<bool, CallError>> {
+        let sent = new_job::stage(&self.context, &mut change, sent);
         let mut staged = None;
         if let Some(dispatcher) = &self.dispatcher
             && !sent.is_empty()
@@ -335,7 +337,9 @@ impl EntityStorage {
         // This function is deliberately not `async`, so that the future stores an `Arc` instead of the entire change.
         let change = Arc::new(change);
         async move {
-            let is_applied = self.commit(&change, staged).await?;
+            let committed = self.commit(&change, staged).await;
+            new_job::announce(&self.context, &change);
+            let is_applied = committed?;
             let before = before.as_deref().unwrap_or(EntityMetadata::empty());
             let after = after.as_deref().unwrap_or(EntityMetadata::empty());
             // A skipped change may have been applied by an earlier attempt whose response was lost.

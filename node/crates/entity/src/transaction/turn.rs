@@ -38,13 +38,16 @@ use outpost_call::{
     supervision::Incident,
 };
 use outpost_core::machine::probes::{self, SafetyRule};
+use outpost_module::delivery::{
+    outcome::{Outcome, check_response_size},
+    saved_call::delivered_entry,
+};
 use outpost_proto::{
     cluster::v1::entity_chain,
     shard::{AsKey, Key},
 };
 use outpost_store::entry::{EntryId, EntryUpdate, OutboxReport, REPLY_LANE};
 use parking_lot::Mutex;
-use prost::Message as _;
 use tokio::{sync::RwLockReadGuard, time::timeout};
 use tonic::{Status, metadata::MetadataMap};
 
@@ -52,10 +55,7 @@ use super::{
     DedupeRecords, EntityTransaction, Unlock, commits, method::EntityService, recall::IdentifiedCall,
     run_to_end::outlive_caller,
 };
-use crate::delivery::{
-    reminders::reminder::parse_firing_id,
-    reply::{Outcome, check_response_size},
-};
+use crate::delivery::reminders::reminder::parse_firing_id;
 use crate::{
     erased::BoxedEntity,
     live::{EntityRuntime, EntityWriteGuard},
@@ -295,7 +295,7 @@ impl EntityCall<'_> {
     /// Entries addressed to other methods are ignored, since an upstream method may have forwarded its own request
     /// metadata.
     fn entry(&self, metadata: &MetadataMap) -> Option<EntryId> {
-        let entry = EntryId::decode(metadata.get_bin(OUTBOX_ENTRY)?.to_bytes().ok()?).ok()?;
+        let entry = delivered_entry(metadata)?;
         (entry.method.strip_prefix('/')?.split_once('/')? == (self.service.name, self.method_name())).then_some(entry)
     }
 
@@ -322,7 +322,7 @@ pub(crate) struct EntityTurn<'a> {
 enum IdempotentCall {
     /// A reminder, identified by its firing ID.
     Reminder(String),
-    /// An event or one-way call, identified by its outbox entry.
+    /// An event, a one-way call or a job, identified by its row in the store.
     Outbox(EntryId),
     /// A call with an idempotency key or a call ID, whose response is cached in the store.
     Identified(IdentifiedCall),

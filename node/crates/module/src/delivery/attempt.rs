@@ -9,10 +9,10 @@
 use std::{future::pending, sync::Arc, time::Duration};
 
 use outpost_call::context::{error_marks::requested_delay, idempotency::ATTEMPT_SEPARATOR};
-use outpost_core::{config::Settings, util::Backoff};
+use outpost_core::{config::Settings, machine::ClusterClock, util::Backoff};
 use outpost_proto::{
     delivery::{Attempts, DeliveryKind},
-    id::Timestamp,
+    id::{ModuleName, Timestamp},
     shard::Key,
 };
 use tokio::{
@@ -25,7 +25,7 @@ use super::{
     attempts::{self, DeliveryOutcome, Failure, RetryPolicy},
     running::RunningDeliveries,
 };
-use crate::Context;
+use crate::{Context, queue_options::QueueOptions};
 
 /// Maximum time that a move waits for a running reminder. This is kept short because the shard's callers are blocked in
 /// the meantime.
@@ -35,12 +35,12 @@ pub const MOVING_MESSAGE: &str = "the module is moving or stopping";
 /// Delivery limits shared by all instances of a module on this node.
 #[derive(Debug)]
 pub struct DeliveryPolicy {
-    attempts: u32,
+    pub(crate) max_attempts: u32,
     pub timeout: Duration,
     pub max_backlog: u64,
     /// Time that a running reminder or cron job is given to finish when its module is moved or stopped.
     pub grace: Duration,
-    pub(super) running: RunningDeliveries,
+    pub(crate) running: RunningDeliveries,
     /// Locks that ensure deliveries suspected of causing a crash run one at a time, with one lock per delivery kind. If
     /// the process crashes again, this avoids blaming several deliveries at once.
     crash_suspect_locks: [Mutex<()>; DeliveryKind::ALL.len()],
@@ -49,7 +49,7 @@ pub struct DeliveryPolicy {
 impl DeliveryPolicy {
     pub fn new(settings: &Settings, running: RunningDeliveries) -> Self {
         Self {
-            attempts: settings.delivery.max_attempts.max(1),
+            max_attempts: settings.delivery.max_attempts.max(1),
             timeout: settings.delivery.timeout.get(),
             max_backlog: settings.delivery.max_backlog,
             // Leave the other half of the seal timeout for persisting the result.
@@ -60,7 +60,7 @@ impl DeliveryPolicy {
     }
 
     /// Returns `true` if a delivery that may have caused crashes is running, which makes the other suspects wait.
-    pub(super) fn is_running_crash_suspect(&self) -> bool {
+    pub(crate) fn is_running_crash_suspect(&self) -> bool {
         self.crash_suspect_locks.iter().any(|lock| lock.try_lock().is_err())
     }
 }
@@ -87,6 +87,17 @@ pub struct DeliveryOverrides {
     pub deadline: Option<Timestamp>,
     /// Whether the delivery ends in a reply instead of becoming a dead letter.
     pub has_reply: bool,
+    /// Time that an attempt has left once its host drains. Without it, the attempt outlives the host (INV-32).
+    pub grace: Option<Duration>,
+}
+
+impl DeliveryOverrides {
+    /// Returns the settings that a method's queue declares.
+    pub fn of(queue: Option<&QueueOptions>) -> Self {
+        let Some(queue) = queue else { return Self::default() };
+        let backoff = queue.backoff.map(|(first, max)| Backoff::new(first, max));
+        Self { timeout: queue.timeout, max_attempts: queue.max_attempts, backoff, ..Self::default() }
+    }
 }
 
 /// The reason a delivery attempt did not succeed.
@@ -112,9 +123,8 @@ pub trait Deliverable: Send {
         None
     }
 
-    /// Waits until the delivery may be attempted. This doesn't count toward the timeout, so it must return as soon as
-    /// the module starts draining.
-    async fn admit(&mut self) -> Result<(), DeliveryError> {
+    /// Returns an error if the delivery may not be attempted at the moment.
+    fn admit(&mut self) -> Result<(), DeliveryError> {
         Ok(())
     }
 
@@ -125,6 +135,20 @@ pub trait Deliverable: Send {
 
     /// Invokes the target method. The returned future is dropped if the timeout elapses.
     async fn run(&mut self, call_id: &str, timeout: Duration) -> Result<(), DeliveryError>;
+}
+
+/// The module instance or node on whose behalf attempts are made.
+#[async_trait::async_trait]
+pub trait AttemptHost: Send + Sync {
+    fn module(&self) -> &ModuleName;
+
+    fn clock(&self) -> &ClusterClock;
+
+    /// Returns `true` if attempts may start.
+    fn serves(&self) -> bool;
+
+    /// Completes once the host has started to move or to stop.
+    async fn draining(&self);
 }
 
 /// Runs delivery attempts on behalf of a module instance.
@@ -144,21 +168,49 @@ impl DeliveryEngine {
         self.context.clock.now()
     }
 
-    /// Attempts a delivery once and returns the outcome.
-    ///
-    /// `earlier` is the attempt history persisted by the source. The caller must have been admitted through the
-    /// module's gate.
-    pub async fn attempt(&self, delivery: &mut dyn Deliverable, mut earlier: Attempts) -> DeliveryOutcome {
+    /// Like [`DeliveryPolicy::attempt`]. The caller must have been admitted through the module's gate.
+    pub async fn attempt(&self, delivery: &mut dyn Deliverable, earlier: Attempts) -> DeliveryOutcome {
+        self.policy.attempt(self, delivery, earlier).await
+    }
+}
+
+#[async_trait::async_trait]
+impl AttemptHost for DeliveryEngine {
+    fn module(&self) -> &ModuleName {
+        self.context.module()
+    }
+
+    fn clock(&self) -> &ClusterClock {
+        &self.context.clock
+    }
+
+    fn serves(&self) -> bool {
+        self.context.tasks.serves()
+    }
+
+    async fn draining(&self) {
+        self.context.draining().await;
+    }
+}
+
+impl DeliveryPolicy {
+    /// Attempts a delivery once and returns the outcome. `earlier` is the attempt history persisted by the source.
+    pub async fn attempt(
+        &self,
+        host: &dyn AttemptHost,
+        delivery: &mut dyn Deliverable,
+        mut earlier: Attempts,
+    ) -> DeliveryOutcome {
         let details = delivery.details();
         let overrides = &details.overrides;
         let given_up = if overrides.has_reply { "call ran out of attempts" } else { "delivery was dead-lettered" };
         attempts::count_crash(&mut earlier);
         if earlier.is_dead_letter {
-            self.log(&details, &earlier, given_up);
+            log(host, &details, &earlier, given_up);
             return DeliveryOutcome::Failed(earlier);
         }
         let mut retry_after = None;
-        let error = match self.run(delivery, &details, &earlier).await {
+        let error = match self.run(host, delivery, &details, &earlier).await {
             Ok(()) => return DeliveryOutcome::Delivered,
             Err(DeliveryError::Postponed(reason)) => return DeliveryOutcome::Postponed(earlier, reason),
             Err(DeliveryError::Failed(error)) => error,
@@ -171,21 +223,21 @@ impl DeliveryEngine {
                 error
             }
         };
-        let now = self.now();
+        let now = host.clock().now();
         let policy = RetryPolicy {
-            max_attempts: overrides.max_attempts.unwrap_or(self.policy.attempts),
+            max_attempts: overrides.max_attempts.unwrap_or(self.max_attempts),
             backoff: overrides.backoff.unwrap_or(attempts::BACKOFF),
         };
         let failure = Failure { error: &error, retry_after };
         let outcome = attempts::failed(&earlier, failure, policy, now, delivery.next_period(now));
         // Intermediate retries are not logged, so that a long receiver outage doesn't flood the log.
         match &outcome {
-            DeliveryOutcome::Failed(updated) if updated.is_dead_letter => self.log(&details, updated, given_up),
+            DeliveryOutcome::Failed(updated) if updated.is_dead_letter => log(host, &details, updated, given_up),
             DeliveryOutcome::NextPeriod(updated) => {
-                self.log(&details, updated, "delivery failed too many times; skipping to the next occurrence")
+                log(host, &details, updated, "delivery failed too many times; skipping to the next occurrence")
             }
             DeliveryOutcome::Failed(updated) if updated.count == 1 && earlier.count == 0 => {
-                self.log(&details, updated, "delivery failed; retrying")
+                log(host, &details, updated, "delivery failed; retrying")
             }
             _ => {}
         }
@@ -194,20 +246,21 @@ impl DeliveryEngine {
 
     async fn run(
         &self,
+        host: &dyn AttemptHost,
         delivery: &mut dyn Deliverable,
         details: &DeliveryInfo,
         earlier: &Attempts,
     ) -> Result<(), DeliveryError> {
-        delivery.admit().await?;
+        delivery.admit()?;
         let mut _guard = None;
         // If the module starts draining while we wait, the check below postpones the attempt.
         if attempts::is_crash_suspect(earlier) {
             tokio::select! {
-                guard = self.policy.crash_suspect_locks[details.kind as usize].lock() => _guard = Some(guard),
-                () = self.context.draining() => {}
+                guard = self.crash_suspect_locks[details.kind as usize].lock() => _guard = Some(guard),
+                () = host.draining() => {}
             }
         }
-        if !self.context.tasks.serves() {
+        if !host.serves() {
             return Err(DeliveryError::Postponed(MOVING_MESSAGE.to_owned()));
         }
         delivery.start(&attempts::running(earlier)).await?;
@@ -215,7 +268,7 @@ impl DeliveryEngine {
         // The random suffix prevents clients from forging the ID. It is truncated to 60 bits to keep the ID within the
         // 64-character limit.
         let call_id = format!("{}{ATTEMPT_SEPARATOR}{:x}", details.idempotency_key, rand::random::<u64>() >> 4);
-        let (limit, setting) = self.time_limit(details);
+        let (limit, setting) = self.time_limit(details, host.clock().now());
         if limit.is_zero() && details.overrides.deadline.is_some() {
             return Err(DeliveryError::Postponed("the call's deadline has passed".to_owned()));
         }
@@ -225,39 +278,43 @@ impl DeliveryEngine {
             result = timeout(limit, delivery.run(&call_id, limit)) => result.unwrap_or_else(|_| {
                 Err(DeliveryError::Failed(format!("delivery timed out after {limit:?} (`{setting}`)")))
             }),
-            () = self.grace_expired(details.kind) => Err(DeliveryError::Postponed(MOVING_MESSAGE.to_owned())),
+            () = grace_expired(host, details.overrides.grace) => Err(DeliveryError::Postponed(MOVING_MESSAGE.to_owned())),
         }
-    }
-
-    /// Completes when an attempt has to make way for a move or a stop.
-    async fn grace_expired(&self, kind: DeliveryKind) {
-        let grace = match kind {
-            // A call doesn't run on the instance that sends it, so it can continue without it (INV-32).
-            DeliveryKind::Call => return pending().await,
-            DeliveryKind::Reminder => self.policy.grace.min(MAX_CALL_GRACE),
-            DeliveryKind::Job => self.policy.grace,
-        };
-        self.context.draining().await;
-        sleep(grace).await;
     }
 
     /// Returns the timeout for an attempt that starts now, and the name of the setting that determines it.
-    fn time_limit(&self, DeliveryInfo { kind, overrides, .. }: &DeliveryInfo) -> (Duration, &'static str) {
-        let timeout = overrides.timeout.unwrap_or(self.policy.timeout);
-        let remaining = overrides.deadline.map(|deadline| deadline.saturating_duration_since(self.now()));
+    fn time_limit(
+        &self,
+        DeliveryInfo { kind, overrides, .. }: &DeliveryInfo,
+        now: Timestamp,
+    ) -> (Duration, &'static str) {
+        let timeout = overrides.timeout.unwrap_or(self.timeout);
+        let remaining = overrides.deadline.map(|deadline| deadline.saturating_duration_since(now));
         match remaining {
             Some(remaining) if remaining < timeout => (remaining, "Call::within"),
             _ if overrides.timeout.is_none() => (timeout, "delivery.timeout"),
-            _ if *kind == DeliveryKind::Job => (timeout, "Job::timeout"),
+            _ if *kind == DeliveryKind::Cron => (timeout, "CronJob::timeout"),
             _ => (timeout, "Queue::timeout"),
         }
     }
+}
 
-    fn log(&self, DeliveryInfo { kind, name, key, .. }: &DeliveryInfo, attempts: &Attempts, message: &str) {
-        let module = self.context.module();
-        let key = key.as_ref().map(tracing::field::debug);
-        tracing::warn!(%module, kind = kind.as_str(), name, key, error = attempts.error, "{message}");
-    }
+/// Completes when an attempt has to make way for a move or a stop.
+async fn grace_expired(host: &dyn AttemptHost, grace: Option<Duration>) {
+    let Some(grace) = grace else { return pending().await };
+    host.draining().await;
+    sleep(grace).await;
+}
+
+fn log(
+    host: &dyn AttemptHost,
+    DeliveryInfo { kind, name, key, .. }: &DeliveryInfo,
+    attempts: &Attempts,
+    message: &str,
+) {
+    let module = host.module();
+    let key = key.as_ref().map(tracing::field::debug);
+    tracing::warn!(%module, kind = kind.as_str(), name, key, error = attempts.error, "{message}");
 }
 
 /// Extracts the idempotency key from the call ID of a delivery attempt.

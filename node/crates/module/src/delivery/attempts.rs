@@ -9,7 +9,7 @@ use outpost_core::util::Backoff;
 use outpost_proto::{delivery::Attempts, id::Timestamp};
 
 /// A delivery is dead-lettered once this many of its attempts have ended in a crash.
-const MAX_CRASHES: u32 = 3;
+pub(crate) const MAX_CRASHES: u32 = 3;
 /// Maximum length of a stored error message, in bytes.
 const MAX_ERROR_LEN: usize = 300;
 /// How long a method can keep deferring a delivery before its deferrals count as failed attempts.
@@ -46,7 +46,7 @@ pub enum DeliveryOutcome {
 }
 
 /// Records a crash if a previous owner left an attempt marked as running.
-pub(super) fn count_crash(attempts: &mut Attempts) {
+pub(crate) fn count_crash(attempts: &mut Attempts) {
     attempts.crashes += u32::from(std::mem::take(&mut attempts.is_running));
     if attempts.crashes >= MAX_CRASHES {
         attempts.is_dead_letter = true;
@@ -58,7 +58,7 @@ pub(super) fn count_crash(attempts: &mut Attempts) {
 /// Returns `true` if one more crash would dead-letter the delivery, so that it must not run alongside others like it.
 ///
 /// Isolating it any sooner would serialize all the long jobs that happened to be running during a crash.
-pub(super) fn is_crash_suspect(attempts: &Attempts) -> bool {
+pub(crate) fn is_crash_suspect(attempts: &Attempts) -> bool {
     attempts.crashes + 1 >= MAX_CRASHES
 }
 
@@ -96,7 +96,7 @@ pub(super) fn failed(
     }
     let is_exhausted = count > earlier.count && count >= policy.max_attempts;
 
-    let error = failure.error[..failure.error.floor_char_boundary(MAX_ERROR_LEN)].to_owned();
+    let error = truncate_error(failure.error);
     let failing = Attempts { error, failing_since_ms: earlier.failing_since_ms.or(Some(now.0)), ..Attempts::default() };
     // Periodic deliveries are not dead-lettered for failing. They start over at the next occurrence, and only the error
     // is carried over so that it remains visible to operators.
@@ -114,6 +114,15 @@ pub(super) fn failed(
         deferred_since_ms,
         ..failing
     })
+}
+
+pub(crate) fn truncate_error(error: &str) -> String {
+    error[..error.floor_char_boundary(MAX_ERROR_LEN)].to_owned()
+}
+
+/// Returns `true` if some attempt may have reached the method.
+pub fn may_have_run(attempts: &Attempts) -> bool {
+    attempts.count > 0 || attempts.crashes > 0 || attempts.deferred_since_ms.is_some()
 }
 
 /// Returns `true` if an attempt has failed or was deferred, and the delivery is waiting for another one.

@@ -9,7 +9,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::{
     sync::{CancellationToken, DropGuard},
-    task::TaskTracker,
+    task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
 
 use super::attempt::DeliveryEngine;
@@ -37,17 +37,41 @@ impl RunningDeliveries {
         self.tracker.len()
     }
 
+    /// Spawns work that belongs to no instance.
+    pub(crate) fn spawn(&self, work: BoxFuture<'static, ()>) {
+        self.tracker.spawn(until_aborted(self.abort.clone(), work));
+    }
+
+    /// Returns a guard that makes a stopping node wait, as it does for a task.
+    pub(crate) fn token(&self) -> TaskTrackerToken {
+        self.tracker.token()
+    }
+
+    /// Completes once no work is in progress. This method is cancel safe.
+    pub async fn until_idle(&self) {
+        self.tracker.close();
+        self.tracker.wait().await;
+    }
+
     /// Waits until `deadline` for the work to finish, and then aborts it. Returns the number of aborted tasks.
     ///
     /// All instances must be draining, so that they start no further attempts.
     pub async fn finish(&self, deadline: Instant) -> usize {
-        self.tracker.close();
-        if timeout_at(deadline, self.tracker.wait()).await.is_ok() {
+        if timeout_at(deadline, self.until_idle()).await.is_ok() {
             return 0;
         }
         let remaining = self.tracker.len();
         self.abort.cancel();
         remaining
+    }
+}
+
+/// Unlike `run_until_cancelled`, this doesn't poll the work once more, in which it could still write to the store.
+async fn until_aborted(abort: CancellationToken, work: BoxFuture<'static, ()>) {
+    tokio::select! {
+        biased;
+        () = abort.cancelled() => {}
+        () = work => {}
     }
 }
 
@@ -58,7 +82,7 @@ impl DeliveryEngine {
     pub fn spawn(&self, mut work: BoxFuture<'static, ()>) {
         let tasks = self.context.tasks.clone();
         let policy = Arc::clone(&self.policy);
-        let counted = policy.running.tracker.token();
+        let counted = policy.running.token();
         let on_instance = async move {
             let _counted = counted;
             tokio::select! {
@@ -66,9 +90,7 @@ impl DeliveryEngine {
                 () = &mut work => return,
                 () = tasks.draining() => {}
             }
-            let RunningDeliveries { tracker, abort, .. } = &policy.running;
-            let on_node = async move { tasks.execute(TASK_NAME, tasks.own_context(), work).await };
-            tracker.spawn(abort.clone().run_until_cancelled_owned(on_node));
+            policy.running.spawn(async move { tasks.execute(TASK_NAME, tasks.own_context(), work).await }.boxed());
         };
         drop(self.context.tasks.finish_inside(TASK_NAME, on_instance.boxed()));
     }
@@ -76,6 +98,6 @@ impl DeliveryEngine {
     /// Spawns work that outlives the instance, and is only needed for as long as the node is running.
     pub fn spawn_cleanup(&self, work: BoxFuture<'static, ()>) {
         let RunningDeliveries { cleanup, abort, .. } = &self.policy.running;
-        cleanup.spawn(abort.clone().run_until_cancelled_owned(work));
+        cleanup.spawn(until_aborted(abort.clone(), work));
     }
 }

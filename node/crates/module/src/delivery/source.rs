@@ -17,18 +17,21 @@ use outpost_proto::{
 use tokio::time::sleep;
 
 use super::attempt::DeliveryEngine;
-use crate::{RestartPolicy, queue_options::QUEUES_MODULE};
+use crate::RestartPolicy;
 
 /// Interval between updates to the problems shown in `outpost status`.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// A backlog is reported as a problem once its delivery lag exceeds this many milliseconds.
-const MAX_LAG_MS: u64 = 60_000;
+pub(crate) const MAX_LAG_MS: u64 = 60_000;
 /// Prefix of the error reported when the target method doesn't exist.
 ///
 /// Retrying won't help in this case, so the error is reported as a problem immediately.
 pub const MISSING_METHOD_PREFIX: &str = "this version of the application does not implement method";
 
-/// A source of deliveries that runs as a supervised task: an outbox, a shard's reminders or a cron job.
+pub(crate) const CRASH_SUSPECTS_MESSAGE: &str =
+    "deliveries that were interrupted by several crashes are retried one at a time";
+
+/// A source of deliveries that runs as a supervised task: an outbox or a shard's reminders.
 #[async_trait::async_trait]
 pub trait SupervisedSource: DeliverySource + 'static {
     /// Attempts deliveries as they become due, until the module is moved or stopped.
@@ -89,10 +92,8 @@ impl DeliveryEngine {
         match dead_lettered {
             Some(backlog) => {
                 let subject = subject(backlog);
-                // Operators find enqueued calls without naming the built-in module that holds them.
-                let sender = if module == QUEUES_MODULE { String::new() } else { format!("{module} ") };
                 let text = format!(
-                    "some {subject} were dead-lettered; run `outpost delivery list {sender}--dead-letters` for details"
+                    "some {subject} were dead-lettered; run `outpost delivery list {module} --dead-letters` for details"
                 );
                 supervisor.report_problem(Problem::DeadLetters, shard, &text);
             }
@@ -122,17 +123,7 @@ impl DeliveryEngine {
             return format!("`{}` is paused", paused.method.trim_start_matches('/'));
         }
         if self.policy.is_running_crash_suspect() {
-            return "deliveries that were interrupted by several crashes are retried one at a time".to_owned();
-        }
-        // Methods wait separately, so the most recent error may have nothing to do with the oldest call.
-        let oldest = backlog.methods.iter().max_by_key(|calls| (calls.lag_ms, calls.pending));
-        if let Some(oldest) = oldest
-            && oldest.throttled > 0
-            && !backlog.error.starts_with(MISSING_METHOD_PREFIX)
-        {
-            let cause =
-                format!("`{}` has reached its concurrency or rate limit", oldest.method.trim_start_matches('/'));
-            return if oldest.error.is_empty() { cause } else { format!("{cause} (last error: {})", oldest.error) };
+            return CRASH_SUSPECTS_MESSAGE.to_owned();
         }
         if backlog.error.is_empty() { "the receiver is not keeping up".to_owned() } else { backlog.error.clone() }
     }
@@ -147,7 +138,6 @@ impl DeliveryEngine {
 fn subject(Backlog { kind, target, .. }: &Backlog) -> String {
     match kind.as_str() {
         "call" => format!("events and calls for `{target}`"),
-        "job" => format!("runs of job `{target}`"),
         _ => "reminders".to_owned(),
     }
 }

@@ -1,5 +1,6 @@
 //! The [`CallMetadata`] parameter of a Rust method.
 
+use http::HeaderMap;
 use outpost_call::context::idempotency;
 use tonic::metadata::MetadataMap;
 
@@ -45,5 +46,11 @@ impl CallMetadata {
 impl From<MetadataMap> for CallMetadata {
     fn from(metadata: MetadataMap) -> Self {
         Self(metadata)
+    }
+}
+
+impl AsRef<HeaderMap> for CallMetadata {
+    fn as_ref(&self) -> &HeaderMap {
+        self.0.as_ref()
     }
 }

@@ -29,7 +29,7 @@ use super::{AdminError, AdminService, reports, with_reason};
 const AUDIT_WINDOW: Duration = Duration::from_secs(60);
 /// Maximum duration of a request that waits for the store. This is shorter than the CLI's timeout, whose message would
 /// blame the node.
-const STORE_TIMEOUT: Duration = Duration::from_secs(9);
+pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(9);
 /// Maximum length of an import ID, in bytes.
 const MAX_IMPORT_ID: usize = 32;
 
@@ -99,6 +99,10 @@ impl AdminService {
         let (module, declared) = self.module(&state, &request.module)?;
         operator.may_change(&module)?;
         let mut listed = reports::deliveries(&self.node_info, &self.view, request).await;
+        match self.list_selected_jobs(&module, request).await {
+            Ok(jobs) => reports::merge(&mut listed, jobs, request),
+            Err(error) => listed.problems.push(error.to_string()),
+        }
         if !declared.uses_store {
             return Ok(listed);
         }

@@ -6,6 +6,7 @@ use outpost_cluster::ProposeError;
 use outpost_core::BoxError;
 use outpost_placement::{DocumentError, Rejection};
 use outpost_proto::{
+    delivery::JobState,
     id::{ModuleName, NodeId},
     shard::Key,
     text::lines,
@@ -79,6 +80,14 @@ pub(crate) enum AdminError {
     InvalidKeyLength(usize),
     #[error("invalid import ID length {len}: expected 1 to {limit} bytes")]
     InvalidImportId { len: usize, limit: usize },
+    #[error("job {0:?} not found; finished jobs are deleted once their retention has passed")]
+    JobNotFound(String),
+    #[error("module `{module}` has no cron job `{name}`; {}", cron_jobs(.known))]
+    CronJobNotFound { module: ModuleName, name: String, known: Vec<String> },
+    #[error("unknown job state `{0}`: expected {states}", states = JobState::ALL.map(JobState::as_str).join(", "))]
+    UnknownJobState(String),
+    #[error("cannot {action} job {id:?}, because its state is `{state}`")]
+    WrongJobState { action: &'static str, id: String, state: String },
     #[error("no durable modules found")]
     NoDurableModules,
     #[error("prefix {0:?} has not been deleted; run `outpost entity deletions` to list the deleted prefixes")]
@@ -179,6 +188,10 @@ pub(crate) enum AbortError {
     AlreadyFinished,
 }
 
+fn cron_jobs(names: &[String]) -> String {
+    if names.is_empty() { "it has none".to_owned() } else { format!("it has {}", names.join(", ")) }
+}
+
 impl From<AdminError> for Status {
     fn from(error: AdminError) -> Self {
         // This match is deliberately exhaustive so that every new variant has to be assigned a code.
@@ -188,11 +201,14 @@ impl From<AdminError> for Status {
             | AdminError::MethodNotFound { .. }
             | AdminError::NodeNotFound { .. }
             | AdminError::PrefixNotDeleted(_)
+            | AdminError::JobNotFound(_)
+            | AdminError::CronJobNotFound { .. }
             | AdminError::VersionNotFound { .. } => Code::NotFound,
             AdminError::NotForShard(_)
             | AdminError::AmbiguousMethod { .. }
             | AdminError::TooLong { .. }
             | AdminError::UnknownFormat(_)
+            | AdminError::UnknownJobState(_)
             | AdminError::InvalidClusterId(_)
             | AdminError::MissingReason
             | AdminError::InvalidKeyLength(_)
@@ -207,6 +223,7 @@ impl From<AdminError> for Status {
             | AdminError::NotScalable(_)
             | AdminError::NotDurable(_)
             | AdminError::NoDurableModules
+            | AdminError::WrongJobState { .. }
             | AdminError::DeletionPending { .. }
             | AdminError::StillAlive(_) => Code::FailedPrecondition,
             AdminError::CommandRejected(refused) => match refused {

@@ -68,6 +68,11 @@ fn find_method(state: &State, name: &str, pauses: bool) -> Result<(String, Modul
     Ok((method, module))
 }
 
+/// Returns the path of the method that `name` refers to. A full path is accepted even if no release has that method.
+pub(super) fn method_path(state: &State, name: &str) -> Result<String, AdminError> {
+    if name.starts_with('/') { Ok(name.to_owned()) } else { resolve(&declared_methods(state, name), name) }
+}
+
 /// Returns the paused methods, sorted by path.
 pub(super) fn list(state: &State) -> Vec<PausedMethod> {
     let paused = state.paused_methods.iter().map(|(method, pause)| PausedMethod {

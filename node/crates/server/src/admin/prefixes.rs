@@ -9,6 +9,7 @@ use outpost_call::host::entity_admin::{PrefixAdmin, PrefixScope};
 use outpost_placement::Notice;
 use outpost_proto::{
     admin::v1::{DeletionsRequest, DeletionsResponse, PrefixRequest, PrefixResponse},
+    delivery::JOBS_MODULE,
     id::ModuleName,
     shard::Key,
 };
@@ -23,11 +24,22 @@ const MAX_LIMIT: usize = 1000;
 const MAX_AUDITED_MODULES: usize = 8;
 
 impl AdminService {
+    /// Returns the name that stands for all jobs, if the program has jobs and the operator may change all of them.
+    fn jobs_module(&self, operator: &Operator) -> Option<ModuleName> {
+        let has_jobs = self.node_info.jobs.get()?.has_method_jobs;
+        (has_jobs && operator.may_change_all().is_ok())
+            .then(|| ModuleName::parse(JOBS_MODULE).expect("the name is valid"))
+    }
+
     /// Returns the named durable modules or, if `names` is empty, all of those that the operator may change.
     fn durable_modules(&self, operator: &Operator, names: &[String]) -> Result<BTreeSet<ModuleName>, AdminError> {
         let state = self.state();
         if !names.is_empty() {
-            return names.iter().map(|name| self.stored_module(operator, &state, name)).collect();
+            let find = |name: &String| match self.jobs_module(operator) {
+                Some(jobs) if name == JOBS_MODULE => Ok(jobs),
+                _ => self.stored_module(operator, &state, name),
+            };
+            return names.iter().map(find).collect();
         }
         let mut modules = BTreeSet::new();
         for (module, declared) in state.declared() {
@@ -38,6 +50,7 @@ impl AdminService {
                 modules.insert(module.clone());
             }
         }
+        modules.extend(self.jobs_module(operator));
         if modules.is_empty() { Err(AdminError::NoDurableModules) } else { Ok(modules) }
     }
 

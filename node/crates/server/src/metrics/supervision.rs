@@ -106,7 +106,7 @@ fn write_methods(page: &mut MetricsEncoder<'_>, modules: &[SupervisedModule]) ->
     }
     let descriptor = MetricDescriptor(
         "deliveries_calls",
-        "Number of unfinished events, one-way calls, replies and enqueued calls, by receiving method and state.",
+        "Number of unfinished events, one-way calls, replies and jobs, by receiving method and state.",
     );
     page.gauge(descriptor, samples)?;
 

@@ -45,8 +45,8 @@ use outpost_core::{
     },
 };
 use outpost_module::{
-    BuiltService, Context, ErasedFactory, FactoryInputs, Limits, Ownership, ProposeFn, Proposer, SharedValues,
-    StartError, StateFactory, start,
+    BuiltService, Context, ErasedFactory, FactoryInputs, Limits, LocalProcess, Ownership, SharedValues, StartError,
+    StateFactory, start,
 };
 use outpost_placement::{
     Command, Hosting, KnownStore, OwnershipClaim, State, StateClass,
@@ -156,8 +156,6 @@ pub struct DriverDeps {
 /// See [`migration`](crate::migration) for an overview.
 pub struct ModuleDriver {
     deps: DriverDeps,
-    /// Callback used by scheduled jobs to submit proposals to the placement log.
-    propose: Arc<ProposeFn>,
     core: MigrationCore,
     modules: BTreeMap<ModuleName, ModuleRuntime>,
     instances: HashMap<InstanceId, Instance>,
@@ -269,7 +267,6 @@ impl ModuleDriver {
             deps.membership.clone(),
         );
         Self {
-            propose: propose_to(deps.log.clone()),
             core: MigrationCore::new(deps.me.clone(), classes, deps.handover_timeout)
                 .serving_copies(probes::is_broken(SafetyRule::TargetWaitsForRelease)),
             state: deps.log.state(),
@@ -661,12 +658,8 @@ impl ModuleDriver {
             StartError::FactoryPanicked { module: module.clone(), message }
         })?;
         let gate = Gate::closed(Arc::clone(&self.deps.lease_end), Arc::clone(&self.sealing));
-        let proposer = Proposer {
-            me: self.deps.me.clone(),
-            propose: Arc::downgrade(&self.propose),
-            silent: self.deps.log.silent(),
-        };
-        let ownership = Ownership::new(module, Some(proposer), self.deps.log.state());
+        let process = LocalProcess { me: self.deps.me.clone(), silent: self.deps.log.silent() };
+        let ownership = Ownership::new(module, Some(process), self.deps.log.state());
         let running = FactoryRun::new(module, &runtime.supervisor, state, gate, ownership);
         let channel = Channel::of_module(Arc::clone(&runtime.declared), Arc::clone(&self.deps.table));
         let clock = self.deps.log.clock().clone();
@@ -810,13 +803,6 @@ impl ModuleDriver {
         }
         left
     }
-}
-
-fn propose_to(log: Log) -> Arc<ProposeFn> {
-    Arc::new(move |command| {
-        let log = log.clone();
-        Box::pin(async move { log.propose_own(command).await.ok()?.ok() })
-    })
 }
 
 impl Drop for ModuleDriver {

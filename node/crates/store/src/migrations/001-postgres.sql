@@ -108,6 +108,70 @@ CREATE TABLE outpost_outbox (
 );
 CREATE INDEX outpost_outbox_failed ON outpost_outbox (module, hash) WHERE due_ms <> 0;
 
+-- Background jobs and cron jobs. Any node can insert a row, and the hosts of the job's method claim it.
+--
+-- `queue` is the path of the method, or the ID of a cron job. `due_ms` is the time at which a scheduled job is due or
+-- another job entered its state, and `since_ms` is the time from which the job counts as overdue. `claim` is a random
+-- number that identifies the latest attempt. `mark` is 1 once the job has been cancelled, and 2 once a durable entity
+-- has committed it along with the `outcome`. `deadline_ms` and `expires_ms` are 0 if they don't apply, and only a finished
+-- job expires.
+CREATE TABLE outpost_jobs (
+    id text COLLATE "C" PRIMARY KEY,
+    number bigint GENERATED ALWAYS AS IDENTITY,
+    nonce bigint NOT NULL,
+    priority bigint NOT NULL,
+    created_ms bigint NOT NULL,
+    due_ms bigint NOT NULL,
+    since_ms bigint NOT NULL,
+    deadline_ms bigint NOT NULL,
+    expires_ms bigint NOT NULL DEFAULT 0,
+    claim bigint NOT NULL DEFAULT 0,
+    generation bigint NOT NULL DEFAULT 0,
+    mark bigint NOT NULL DEFAULT 0,
+    holds_key bigint NOT NULL DEFAULT 0,
+    state text COLLATE "C" NOT NULL,
+    queue text COLLATE "C" NOT NULL,
+    key bytea NOT NULL,
+    node text COLLATE "C" NOT NULL DEFAULT '',
+    sender text COLLATE "C" NOT NULL,
+    sender_key bytea NOT NULL,
+    receiver_key bytea NOT NULL,
+    reply_to text NOT NULL,
+    error text NOT NULL DEFAULT '',
+    history bytea NOT NULL DEFAULT '',
+    attempts bytea NOT NULL DEFAULT '',
+    outcome bytea NOT NULL DEFAULT '',
+    payload bytea NOT NULL
+) WITH (
+    autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 20000, autovacuum_vacuum_cost_limit = 2000,
+    vacuum_index_cleanup = on, vacuum_truncate = off
+);
+-- Each job is in exactly one of the first three indexes.
+CREATE INDEX outpost_jobs_ready ON outpost_jobs (queue, key, priority DESC, number) WHERE state = 'ready';
+CREATE INDEX outpost_jobs_waiting ON outpost_jobs (state, queue, due_ms)
+    WHERE state = 'scheduled' OR state = 'running' OR state = 'dead-letter';
+CREATE INDEX outpost_jobs_finished ON outpost_jobs (expires_ms) WHERE expires_ms > 0;
+CREATE INDEX outpost_jobs_deadlines ON outpost_jobs (deadline_ms) WHERE deadline_ms > 0;
+CREATE INDEX outpost_jobs_holds ON outpost_jobs (queue, key) WHERE holds_key = 1;
+CREATE INDEX outpost_jobs_senders ON outpost_jobs (sender, sender_key) WHERE length(sender_key) > 0 AND expires_ms = 0;
+
+-- One row per queue that has limits. Every claim replaces `version`, so that only one of two concurrent claims
+-- succeeds. `next_us` is the state of the queue's rate limit.
+CREATE TABLE outpost_queues (
+    name text COLLATE "C" PRIMARY KEY,
+    version bigint NOT NULL,
+    next_us bigint NOT NULL
+) WITH (fillfactor = 50, vacuum_truncate = off);
+
+-- The state of each key's rate limit, and the limits that the application has set for the key, as JSON.
+CREATE TABLE outpost_queue_keys (
+    name text COLLATE "C" NOT NULL,
+    key bytea NOT NULL,
+    next_us bigint NOT NULL,
+    limits text NOT NULL,
+    PRIMARY KEY (name, key)
+) WITH (fillfactor = 80, vacuum_truncate = off);
+
 -- Sequence numbers for events published by modules that manage their own tables.
 CREATE SEQUENCE outpost_outbox_numbers;
 
@@ -312,8 +376,7 @@ CREATE FUNCTION outpost_commit(
     _now_ms bigint,
     -- One element per shard.
     _shards text[], _tokens text[],
-    -- One element per change. `_places` holds the index of its shard. A NULL version deletes the entity, and a NULL
-    -- state with a version leaves it unchanged.
+    -- One element per change. `_places` holds the index of its shard. A NULL version deletes the entity.
     _places bigint[], _modules text[], _hashes bigint[], _keys bytea[], _versions bigint[], _states text[],
     _reminders bytea[], _reminder_counts bigint[], _dues_ms bigint[], _calls bytea[], _responses bytea[],
     -- One element per new outbox entry.
@@ -321,10 +384,11 @@ CREATE FUNCTION outpost_commit(
     _sent_numbers bigint[], _sent_nonces bigint[], _sent_ats_ms bigint[], _sent_requests bytea[], _sent_traces text[],
     _sent_methods text[], _sent_keys bytea[],
     -- One element per outbox entry that is consumed by a change or updated by a report. For reports, the change is
-    -- NULL. With a reply, the entry becomes that reply. Otherwise, it is deleted if attempts is NULL.
+    -- NULL. With a reply, the entry becomes that reply. Otherwise, it is deleted if attempts is NULL. If a
+    -- change consumes a job instead, `_edit_jobs` holds its ID and the reply is its outcome.
     _edit_places bigint[], _edit_changes bigint[], _edit_modules text[], _edit_hashes bigint[], _edit_receivers text[],
     _edit_streams bytea[], _edit_numbers bigint[], _edit_nonces bigint[], _edit_attempts bytea[], _edit_dues_ms bigint[],
-    _edit_reply_methods text[], _edit_replies bytea[],
+    _edit_reply_methods text[], _edit_replies bytea[], _edit_jobs text[],
     -- One element per index entry. The action is 0 to remove the entry, 1 to add it, and 2 to claim a unique value.
     _index_changes bigint[], _index_modules text[], _index_hashes bigint[], _index_keys bytea[], _index_names text[],
     _index_entries bytea[], _index_actions bigint[],
@@ -378,7 +442,12 @@ BEGIN
         LOOP
             -- A duplicate delivery must not claim anything.
             _edit := array_position(_edit_changes, _row.change);
-            IF _edit IS NOT NULL THEN
+            IF _edit_jobs[_edit] <> '' THEN
+                PERFORM FROM outpost_jobs
+                WHERE id = _edit_jobs[_edit] AND nonce = _edit_nonces[_edit] AND mark = 0 AND expires_ms = 0
+                FOR UPDATE;
+                CONTINUE WHEN NOT FOUND;
+            ELSIF _edit IS NOT NULL THEN
                 PERFORM FROM outpost_outbox
                 WHERE module = _edit_modules[_edit] AND hash = _edit_hashes[_edit] AND receiver = _edit_receivers[_edit]
                     AND stream = _edit_streams[_edit] AND number = _edit_numbers[_edit] AND nonce = _edit_nonces[_edit]
@@ -400,12 +469,15 @@ BEGIN
         FOR _row IN
             SELECT * FROM unnest(
                 _edit_places, _edit_changes, _edit_modules, _edit_hashes, _edit_receivers, _edit_streams, _edit_numbers,
-                _edit_nonces, _edit_attempts, _edit_dues_ms, _edit_reply_methods, _edit_replies
-            ) AS edit(place, change, module, hash, receiver, stream, number, nonce, attempts, due_ms, method, reply)
+                _edit_nonces, _edit_attempts, _edit_dues_ms, _edit_reply_methods, _edit_replies, _edit_jobs
+            ) AS edit(place, change, module, hash, receiver, stream, number, nonce, attempts, due_ms, method, reply, job)
             WHERE place = ANY (_held) AND (change IS NULL OR change <> ALL (_rejected))
                 AND num_nonnulls(change, attempts, reply) > 0
         LOOP
-            IF _row.reply IS NOT NULL THEN
+            IF _row.job <> '' THEN
+                UPDATE outpost_jobs SET mark = 2, outcome = coalesce(_row.reply, '')
+                WHERE id = _row.job AND nonce = _row.nonce AND mark = 0 AND expires_ms = 0;
+            ELSIF _row.reply IS NOT NULL THEN
                 UPDATE outpost_outbox SET
                     receiver = '~replies', nonce = ~nonce, method = _row.method, request = request || _row.reply,
                     at_ms = _now_ms, attempts = '', due_ms = 0
@@ -462,7 +534,7 @@ BEGIN
     SELECT module, hash, key, version, state, _now_ms, reminders, reminder_count, due_ms
     FROM unnest(_places, _modules, _hashes, _keys, _versions, _states, _reminders, _reminder_counts, _dues_ms)
         AS change(place, module, hash, key, version, state, reminders, reminder_count, due_ms)
-    WHERE place = ANY (_held) AND state IS NOT NULL
+    WHERE place = ANY (_held) AND version IS NOT NULL
     ON CONFLICT (module, hash, key) DO UPDATE SET
         version = excluded.version, state = excluded.state, changed_ms = excluded.changed_ms,
         reminders = excluded.reminders, reminder_count = excluded.reminder_count, due_ms = excluded.due_ms;
@@ -583,6 +655,52 @@ BEGIN
     ON CONFLICT (module, hash, key) DO UPDATE SET
         version = excluded.version, state = excluded.state, changed_ms = excluded.changed_ms,
         reminders = excluded.reminders, reminder_count = excluded.reminder_count, due_ms = excluded.due_ms;
+END
+$$;
+
+-- Enqueues and cancels the jobs of a batch. It is called in the same statement as one of the functions above, whose
+-- results determine `_held` and `_skipped`. A job that doesn't belong to a change has the place and change 0.
+CREATE FUNCTION outpost_commit_jobs(
+    _held bigint[], _skipped bigint[],
+    -- One element per new job.
+    _places bigint[], _changes bigint[], _ids text[], _nonces bigint[], _priorities bigint[], _createds_ms bigint[],
+    _dues_ms bigint[], _deadlines_ms bigint[], _states text[], _queues text[], _keys bytea[], _senders text[],
+    _sender_keys bytea[], _receiver_keys bytea[], _reply_methods text[], _payloads bytea[],
+    -- One element per cancelled job.
+    _cancel_places bigint[], _cancel_changes bigint[], _cancel_ids text[], _cancel_senders text[]
+) RETURNS void LANGUAGE plpgsql
+SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
+SET lock_timeout = '5ms'
+AS $$
+DECLARE
+    _row record;
+BEGIN
+    INSERT INTO outpost_jobs (
+        id, nonce, priority, created_ms, due_ms, since_ms, deadline_ms, state, queue, key, sender, sender_key,
+        receiver_key, reply_to, payload
+    )
+    SELECT id, nonce, priority, created_ms, due_ms, due_ms, deadline_ms, state, queue, key, sender, sender_key,
+        receiver_key, reply_to, payload
+    FROM unnest(
+        _places, _changes, _ids, _nonces, _priorities, _createds_ms, _dues_ms, _deadlines_ms, _states, _queues, _keys,
+        _senders, _sender_keys, _receiver_keys, _reply_methods, _payloads
+    ) AS job(
+        place, change, id, nonce, priority, created_ms, due_ms, deadline_ms, state, queue, key, sender, sender_key,
+        receiver_key, reply_to, payload
+    )
+    WHERE place = 0 OR (place = ANY (_held) AND change <> ALL (_skipped))
+    ON CONFLICT DO NOTHING;
+
+    IF cardinality(_cancel_ids) > 0 THEN
+        FOR _row IN
+            SELECT * FROM unnest(_cancel_places, _cancel_changes, _cancel_ids, _cancel_senders)
+                AS job(place, change, id, sender)
+            WHERE place = ANY (_held) AND change <> ALL (_skipped)
+        LOOP
+            UPDATE outpost_jobs SET mark = 1, deadline_ms = 1
+            WHERE id = _row.id AND sender = _row.sender AND mark = 0 AND expires_ms = 0;
+        END LOOP;
+    END IF;
 END
 $$;
 

@@ -84,6 +84,56 @@ CREATE TABLE outpost_outbox (
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX outpost_outbox_failed ON outpost_outbox (module, hash) WHERE due_ms <> 0;
 
+CREATE TABLE outpost_jobs (
+    id TEXT NOT NULL UNIQUE,
+    number INTEGER PRIMARY KEY,
+    nonce INTEGER NOT NULL,
+    priority INTEGER NOT NULL,
+    created_ms INTEGER NOT NULL,
+    due_ms INTEGER NOT NULL,
+    since_ms INTEGER NOT NULL,
+    deadline_ms INTEGER NOT NULL,
+    expires_ms INTEGER NOT NULL DEFAULT 0,
+    claim INTEGER NOT NULL DEFAULT 0,
+    generation INTEGER NOT NULL DEFAULT 0,
+    mark INTEGER NOT NULL DEFAULT 0,
+    holds_key INTEGER NOT NULL DEFAULT 0,
+    state TEXT NOT NULL,
+    queue TEXT NOT NULL,
+    key BLOB NOT NULL,
+    node TEXT NOT NULL DEFAULT '',
+    sender TEXT NOT NULL,
+    sender_key BLOB NOT NULL,
+    receiver_key BLOB NOT NULL,
+    reply_to TEXT NOT NULL,
+    error TEXT NOT NULL DEFAULT '',
+    history BLOB NOT NULL DEFAULT x'',
+    attempts BLOB NOT NULL DEFAULT x'',
+    outcome BLOB NOT NULL DEFAULT x'',
+    payload BLOB NOT NULL
+) STRICT;
+CREATE INDEX outpost_jobs_ready ON outpost_jobs (queue, key, priority DESC, number) WHERE state = 'ready';
+CREATE INDEX outpost_jobs_waiting ON outpost_jobs (state, queue, due_ms)
+    WHERE state = 'scheduled' OR state = 'running' OR state = 'dead-letter';
+CREATE INDEX outpost_jobs_finished ON outpost_jobs (expires_ms) WHERE expires_ms > 0;
+CREATE INDEX outpost_jobs_deadlines ON outpost_jobs (deadline_ms) WHERE deadline_ms > 0;
+CREATE INDEX outpost_jobs_holds ON outpost_jobs (queue, key) WHERE holds_key = 1;
+CREATE INDEX outpost_jobs_senders ON outpost_jobs (sender, sender_key) WHERE length(sender_key) > 0 AND expires_ms = 0;
+
+CREATE TABLE outpost_queues (
+    name TEXT PRIMARY KEY,
+    version INTEGER NOT NULL,
+    next_us INTEGER NOT NULL
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE outpost_queue_keys (
+    name TEXT NOT NULL,
+    key BLOB NOT NULL,
+    next_us INTEGER NOT NULL,
+    limits TEXT NOT NULL,
+    PRIMARY KEY (name, key)
+) STRICT, WITHOUT ROWID;
+
 CREATE TABLE outpost_activations (last_block INTEGER NOT NULL) STRICT;
 INSERT INTO outpost_activations VALUES (0);
 

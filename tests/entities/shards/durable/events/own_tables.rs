@@ -1,12 +1,17 @@
 //! Tests publishing events from a module's own database transactions.
 
-use outpost::{BoxError, Topic};
+use outpost::{BoxError, Queue, Topic};
+use outpost_tests::post::v1::sink_server::SinkCall;
 use tokio_postgres::{Client, NoTls};
 
 use super::*;
 
 /// Starts a publisher module and returns its topic.
 async fn books(setup: Setup) -> (Post, Topic<Note>) {
+    books_with(setup, |sink| sink).await
+}
+
+async fn books_with(setup: Setup, sink: Register) -> (Post, Topic<Note>) {
     let topics = watch::Sender::new(None);
     let mut taken = topics.subscribe();
     let program = move |desk: &Arc<Desk>| {
@@ -18,7 +23,7 @@ async fn books(setup: Setup) -> (Post, Topic<Note>) {
         // The publisher has several hosts, but its outbox still has a single owner.
         app(Module::worker("books", new).on_every_node())
             .add(post::source())
-            .add(post::sink(desk))
+            .add(sink(post::sink(desk)))
             .add(post::journal(desk))
     };
     let post = Post::of(setup, program).await;
@@ -67,8 +72,17 @@ async fn late_commit_is_not_skipped_and_a_rollback_publishes_nothing_on_postgres
 
 #[tokio::test]
 async fn events_of_one_key_arrive_in_the_order_of_their_commits_on_postgres() {
+    check_commit_order(|sink| sink).await;
+}
+
+#[tokio::test]
+async fn events_become_jobs_if_their_subscriber_has_an_ordered_queue_on_postgres() {
+    check_commit_order(|sink| sink.queue(Queue::new(SinkCall::on_note).key(|note| note.key.clone()).ordered())).await;
+}
+
+async fn check_commit_order(sink: Register) {
     let server = Postgres::database().await;
-    let (post, topic) = books(nodes(1).set("store.url", &server.url())).await;
+    let (post, topic) = books_with(nodes(1).set("store.url", &server.url()), sink).await;
     server.sql("CREATE TABLE books AS SELECT 0::bigint AS last; GRANT ALL ON books TO shop").await;
     let write = async || {
         let mut connections = JoinSet::new();

@@ -71,7 +71,6 @@ pub(super) const CHARGE: &str = "/steps.v1.Provider/Charge";
 pub(super) const MAIL: &str = "/steps.v1.Provider/Mail";
 pub(super) const NOTIFY: &str = "/steps.v1.Provider/Notify";
 pub(super) const FINISHED: &str = "/steps.v1.Sender/Finished";
-pub(super) const QUEUES: &str = "outpost-queues";
 
 /// Returns a task that has a group of its own.
 pub(super) fn task(id: &str) -> Task {
@@ -475,7 +474,7 @@ async fn enqueue_mail(
     Path(id): Path<String>,
 ) -> String {
     match jobs.enqueue(ProviderCall::mail(&task(&id))).await {
-        Ok(()) => "enqueued".to_owned(),
+        Ok(_) => "enqueued".to_owned(),
         Err(status) => status.to_string(),
     }
 }
@@ -555,12 +554,12 @@ impl Steps {
         serde_json::from_str(&json.get_ref().text).unwrap()
     }
 
-    /// Returns the cluster's backlog of calls to a module.
+    /// Returns the cluster's backlog of calls and jobs for a module.
     pub(super) async fn backlog(&self, receiver: &str) -> Backlog {
         let tree = self.cluster.any_admin().tree(TreeRequest::default()).await.unwrap().into_inner();
         let modules = tree.nodes.into_iter().flat_map(|node| node.modules);
-        let parts = modules.flat_map(|module| module.backlogs).filter(|it| it.kind == "call" && it.target == receiver);
-        Backlog::merged(parts.collect()).pop().unwrap_or_default()
+        let parts = modules.flat_map(|module| module.backlogs).filter(|it| it.target == receiver);
+        Backlog::merged(parts.map(|part| Backlog { kind: String::new(), ..part }).collect()).pop().unwrap_or_default()
     }
 
     /// Waits until the backlog of one of the provider's methods satisfies `fact`, and returns it.

@@ -116,7 +116,7 @@ async fn status_blames_a_backlog_on_its_limit_rather_than_on_another_method() {
     steps.send("ada", [ProviderCall::charge(&task("charge"))]).await;
     steps.rig.attempted("charge", 2).await;
     steps.cluster.advance(2 * MINUTE).await;
-    shown_for(&steps.cluster, "sender", "Mail` has reached its concurrency or rate limit").await;
+    shown_for(&steps.cluster, "provider", "Mail` has reached its concurrency or rate limit").await;
 }
 
 #[tokio::test]
@@ -130,18 +130,18 @@ async fn advancing_the_clock_releases_a_slow_rate() {
     steps.spread_senders().await;
     steps.send_many(100, |number| ProviderCall::mail(&numbered("mail", number, 1))).await;
     steps.send_many(100, |number| ProviderCall::notify(&numbered("key", number, 3))).await;
-    // A new cluster starts without a burst, and time that has passed is not saved up beyond one.
-    for (time, mails, notifications) in [(Duration::ZERO, 1, 3), (50 * MINUTE, 1, 3), (10 * MINUTE, 2, 6), (DAY, 4, 9)]
+    // Time that has passed is not saved up beyond one burst.
+    for (time, mails, notifications) in [(Duration::ZERO, 2, 3), (20 * MINUTE, 2, 3), (41 * MINUTE, 3, 6), (DAY, 5, 9)]
     {
         steps.cluster.advance(time).await;
         assert_eq!([steps.rig.count("mail"), steps.rig.count("key")], [mails, notifications], "after {time:?}");
     }
-    steps.wait_for_method(MAIL, |it| it.pending == 96 && it.throttled == 96 && it.running == 0).await;
+    steps.wait_for_method(MAIL, |it| it.pending == 95 && it.throttled == 95 && it.running == 0).await;
 
-    // A new instance of the built-in module allows one call per limit, but not another burst.
-    steps.cluster.move_module(QUEUES, &steps.cluster.node_without(QUEUES).await).await;
+    // The state of the limits is in the store, so a new host doesn't start afresh.
+    steps.cluster.move_module("provider", &steps.cluster.node_without("provider").await).await;
     steps.cluster.wait_idle().await;
-    assert_eq!([steps.rig.count("mail"), steps.rig.count("key")], [5, 12]);
+    assert_eq!([steps.rig.count("mail"), steps.rig.count("key")], [5, 9]);
 }
 
 /// Sends two seconds' worth of mail, starting with the task `first`.
@@ -158,26 +158,23 @@ async fn limits_hold_through_moves_and_a_crash() {
     });
     let mut steps = Steps::start(nodes(3).set("cluster.lease_duration", "6s"), program).await;
     steps.spread_senders().await;
-    steps.place("provider", "n1").await;
-    steps.place(QUEUES, "n2").await;
+    steps.place("provider", "n3").await;
     let began = Instant::now();
     steps.send_many(40, |number| ProviderCall::notify(&hanging(numbered("notify", number, 1)))).await;
     steps.rig.latch.reached(4).await;
     send_mail(&steps, 0).await;
-    steps.cluster.move_module(QUEUES, "n3").await;
-    steps.rig.latch.reached(8).await;
+    steps.cluster.move_module("provider", "n2").await;
     send_mail(&steps, 80).await;
     steps.cluster.move_module("sender/1", "n1").await;
     send_mail(&steps, 160).await;
-    let before_crash = steps.rig.latch.arrivals();
+    assert_eq!(steps.rig.latch.arrivals(), 4, "a move should not interrupt an attempt");
     steps.cluster.kill("n3");
-    steps.cluster.host_of(QUEUES).await;
-    steps.rig.latch.reached(before_crash + 4).await;
+    steps.rig.latch.reached(8).await;
     steps.rig.latch.shut(false);
     wait_for_tasks(&steps, "mail", 240).await;
     wait_for_tasks(&steps, "notify", 40).await;
     steps.cluster.wait_idle().await;
     assert_eq!(steps.rig.concurrency(NOTIFY).peak, 4);
     assert_rate(&steps.rig.attempts("mail"), began, 40.0, 4.0);
-    assert_eq!(steps.backlog("provider").await.dead_letters, 0, "a cancelled attempt should not count");
+    assert_eq!(steps.backlog("provider").await.dead_letters, 0, "an interrupted attempt should not count");
 }

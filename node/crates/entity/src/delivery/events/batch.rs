@@ -11,7 +11,11 @@ use outpost_core::{
     machine::probes::{self, SafetyRule},
     util::Backoff,
 };
-use outpost_module::delivery::attempts::{self, DeliveryOutcome};
+use outpost_module::delivery::{
+    attempts::{self, DeliveryOutcome},
+    outcome::Outcome,
+    saved_call::CallResult,
+};
 use outpost_proto::delivery::Attempts;
 use outpost_store::{
     engine::StoreError,
@@ -26,8 +30,7 @@ use super::{
     ending::final_report,
     lanes::{LanePermit, StreamStatus, time_to_attempt, time_to_expiry},
 };
-use crate::delivery::reply::Outcome;
-use entry::{CallResult, EntryDelivery};
+use entry::EntryDelivery;
 
 /// Delay before retrying a failed store request.
 const STORE_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -94,14 +97,6 @@ impl DeliveryBatch {
                 status = StreamStatus::Retry(Duration::ZERO);
                 break;
             }
-            // The wait for a permit can take hours, and a crash during that time would repeat the earlier calls.
-            if delivered > 0 && self.needs_permit(&entry) {
-                if self.save_reports(Duration::ZERO).await.is_err() {
-                    return;
-                }
-                let ended: Vec<_> = self.entries.drain(..mem::take(&mut delivered)).collect();
-                self.dispatcher.lanes.lock().count_ended(&self.permit, &ended);
-            }
             match self.deliver(&entry).await {
                 StreamStatus::Drained => delivered += 1,
                 blocked => status = blocked,
@@ -124,10 +119,6 @@ impl DeliveryBatch {
     /// created.
     fn is_stale(&self) -> bool {
         self.claimed.is_some() || self.dispatcher.revision() != self.revision
-    }
-
-    fn needs_permit(&self, entry: &OutboxEntry) -> bool {
-        self.dispatcher.routes.queues.get(&entry.id.method).is_some_and(|queue| queue.has_limits())
     }
 
     fn is_expired(&self, entry: &OutboxEntry) -> bool {
@@ -305,7 +296,7 @@ async fn attempt(dispatcher: &Dispatcher, delivery: &mut EntryDelivery<'_>, hist
         if failures == tries
             || dispatcher.paused_method(delivery.entry).is_some()
             || delivery.batch.is_expired(delivery.entry)
-            || dispatcher.lanes.lock().is_crowded(&delivery.batch.permit)
+            || dispatcher.lanes.lock().is_full(&delivery.batch.permit)
             || timeout(POSTPONE_BACKOFF.delay(failures), engine.context.draining()).await.is_ok()
             || delivery.batch.is_stale()
         {

@@ -15,7 +15,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use futures_util::FutureExt as _;
 use indexmap::IndexMap;
 use outpost_core::machine::probes::{self, SafetyRule};
-use outpost_module::Proposer;
+use outpost_module::LocalProcess;
 use outpost_placement::State;
 use outpost_proto::{
     delivery::{AttemptClaim, Attempts},
@@ -108,8 +108,8 @@ fn is_held_by(claim: &AttemptClaim, process: &Incarnation) -> bool {
 }
 
 impl Dispatcher {
-    fn membership(&self) -> Proposer {
-        self.engine.context.ownership.proposer().expect("a dispatcher only runs on a node")
+    fn membership(&self) -> LocalProcess {
+        self.engine.context.ownership.process().expect("a dispatcher only runs on a node")
     }
 
     /// Returns this process's claim on an attempt that follows `history` and has at most `time_left` to run.

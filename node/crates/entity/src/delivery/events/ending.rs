@@ -4,6 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use outpost_core::machine::probes::{self, SafetyRule};
+use outpost_module::delivery::{
+    attempts,
+    outcome::{self, Outcome},
+};
 use outpost_proto::{delivery::Attempts, shard::Key};
 use outpost_store::{
     engine::StoreError,
@@ -13,20 +17,10 @@ use outpost_store::{
 use tonic::Status;
 
 use super::Dispatcher;
-use crate::delivery::reply::Outcome;
 
 impl Dispatcher {
-    /// Returns `true` if no attempt at a call can take effect once its entry has ended (INV-26).
-    ///
-    /// A durable entity can only commit while the entry exists. An external service that has taken the entity's place
-    /// at any time since the call was sent knows nothing about the entry.
     fn is_transactional(&self, entry: &OutboxEntry) -> bool {
-        let Some(since) = entry.transactional_since else { return false };
-        match self.channel.internal_since(&entry.id.method) {
-            Ok(current) => current == Some(since),
-            // This version has removed the receiver.
-            Err(_) => true,
-        }
+        outcome::is_transactional(&self.channel, &entry.id.method, entry.transactional_since)
     }
 
     /// Returns the outcome of a call that ends with `status`, after the earlier attempts in `history`.
@@ -34,23 +28,18 @@ impl Dispatcher {
         if self.is_transactional(entry) {
             return Outcome::Failed(status);
         }
-        let has_run = history.count > 0 || history.crashes > 0 || history.deferred_since_ms.is_some();
-        let may_have_run = has_run || !self.lanes.lock().has_full_history(&entry.id);
+        let may_have_run = attempts::may_have_run(history) || !self.lanes.lock().has_full_history(&entry.id);
         if may_have_run { Outcome::Unknown(status) } else { Outcome::Failed(status) }
     }
 
     /// Returns the outcome of a call whose deadline has passed.
     pub(super) fn expiry(&self, entry: &OutboxEntry, history: &Attempts) -> Outcome<Bytes> {
-        let mut message = "the call did not succeed before its deadline".to_owned();
-        if !history.error.is_empty() {
-            message = format!("{message}; last error: {}", history.error);
-        }
         if !entry.id.has_reply() {
             let module = self.engine.context.module();
             let key = Key::new(&entry.key);
             tracing::warn!(%module, method = entry.id.method, ?key, error = history.error, "dropped an expired call");
         }
-        self.failure(entry, history, Status::deadline_exceeded(message))
+        self.failure(entry, history, outcome::deadline_exceeded(&history.error))
     }
 
     /// Discards the matching calls, and returns their number. Those that have a reply method end with `CANCELLED`.

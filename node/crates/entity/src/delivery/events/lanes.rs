@@ -4,15 +4,11 @@
 //! receiver (a module) ─▶ lane ─▶ bucket (a hash of sending keys) ─▶ stream (one sending key, one receiving key)
 //! ```
 //!
-//! A receiver's methods share one lane, except that a method with limits or a queue key has a dedicated lane for each
-//! key. Replies have their own receiver.
+//! A receiver's methods share one lane, and replies have their own.
 //!
 //! Entries within a stream are delivered in order, while different streams are delivered concurrently. New entries are
 //! buffered in their bucket's inbox. If the inbox is full or a stream is blocked, the entries stay in the store and the
 //! bucket schedules a paginated *scan* instead, which keeps memory usage independent of the backlog size.
-//!
-//! A dedicated lane lets a backlog wait in the store without being read, and without holding up other methods or keys.
-//! It gives up ordering between that method and the module's others.
 //!
 //! **Invariant:** an entry is added to an inbox only if all earlier entries in its stream are delivered, in flight or
 //! already in the inbox.
@@ -60,11 +56,6 @@ pub(super) struct Lanes {
     uncounted_below: Option<i64>,
     /// The streams that have a deadline and a batch in flight.
     running_deadlines: BTreeSet<Vec<u8>>,
-}
-
-/// Returns the name of the receiver that a lane belongs to.
-fn receiver_of(lane: &str) -> &str {
-    lane.split_once('/').map_or(lane, |(receiver, _)| receiver)
 }
 
 impl Lanes {
@@ -130,10 +121,9 @@ impl Lanes {
         id.number >= self.first_trusted_number
     }
 
-    fn receiver(&mut self, lane: &str) -> &mut Receiver {
-        let name = receiver_of(lane);
+    fn receiver(&mut self, name: &str) -> &mut Receiver {
         if !self.receivers.contains_key(name) {
-            self.receivers.insert(name.to_owned(), Receiver::new(self.concurrency));
+            self.receivers.insert(name.to_owned(), Receiver::new(name, self.concurrency));
         }
         self.receivers.get_mut(name).expect("the receiver was inserted above")
     }
@@ -149,7 +139,7 @@ impl Lanes {
     pub(super) fn begin_save(&mut self, lane: &str, hash: u16) -> i64 {
         let number = self.next_number;
         self.next_number += 1;
-        self.receiver(lane).change_bucket(lane, hash, |bucket| bucket.unsaved.push(number));
+        self.receiver(lane).change_bucket(hash, |bucket| bucket.unsaved.push(number));
         number
     }
 
@@ -160,32 +150,32 @@ impl Lanes {
         let buffer_bytes = self.buffer_bytes;
         let EntryId { receiver: lane, method, .. } = &entry.id;
         let receiver = self.receiver(lane);
-        let can_buffer = is_saved && receiver.bytes < buffer_bytes;
-        receiver.change_bucket(lane, entry.id.hash(), |bucket| bucket.add(entry, can_buffer, now, time));
-        receiver.count_added(lane, method, u64::from(is_saved));
+        let can_buffer = is_saved && receiver.lane.bytes < buffer_bytes;
+        receiver.change_bucket(entry.id.hash(), |bucket| bucket.add(entry, can_buffer, now, time));
+        receiver.count_added(method, u64::from(is_saved));
     }
 
     /// Schedules a scan for an entry that was probably written without passing through the lanes.
     pub(super) fn written(&mut self, lane: &str, method: &str, hash: u16, sent_at: Timestamp, now: ShardTime) {
         let receiver = self.receiver(lane);
-        receiver.change_bucket(lane, hash, |bucket| bucket.scan_at(now, Some(sent_at)));
-        receiver.count_added(lane, method, 1);
+        receiver.change_bucket(hash, |bucket| bucket.scan_at(now, Some(sent_at)));
+        receiver.count_added(method, 1);
     }
 
     /// Records that an entry was ended in the store while it was waiting in its lane.
     pub(super) fn removed(&mut self, id: &EntryId, now: ShardTime) {
         self.reload(id, now);
-        self.receiver(&id.receiver).count_delivered(&id.receiver, &id.method);
+        self.receiver(&id.receiver).count_delivered(&id.method);
     }
 
     /// Reads the bucket of an entry from the store again.
     pub(super) fn reload(&mut self, id: &EntryId, now: ShardTime) {
-        self.receiver(&id.receiver).change_bucket(&id.receiver, id.hash(), |bucket| bucket.reload(now));
+        self.receiver(&id.receiver).change_bucket(id.hash(), |bucket| bucket.reload(now));
     }
 
     /// Schedules a scan for replies to the keys with the given hash.
     pub(super) fn look_for_replies(&mut self, hash: u16, now: ShardTime) {
-        self.receiver(REPLY_LANE).change_bucket(REPLY_LANE, hash, |bucket| bucket.scan_at(now, None));
+        self.receiver(REPLY_LANE).change_bucket(hash, |bucket| bucket.scan_at(now, None));
     }
 
     /// Discards all buffered entries and schedules a rescan, in case the stored entries have been modified.
@@ -205,11 +195,11 @@ impl Lanes {
             let receiver = self.receiver(lane);
             // Backdate the scan, so that the oldest entries are delivered first.
             let due = now.saturating_sub(time.saturating_duration_since(*oldest));
-            receiver.change_bucket(lane, *hash, |bucket| {
+            receiver.change_bucket(*hash, |bucket| {
                 bucket.scan_at(due, (*dead_letters == 0).then_some(*oldest));
                 bucket.dead_letters.add(method, *dead_letters);
             });
-            receiver.count_added(lane, method, *entries);
+            receiver.count_added(method, *entries);
         }
     }
 
@@ -229,7 +219,7 @@ impl Lanes {
 
     /// Returns `true` if the commit that writes an entry is still in flight.
     pub(super) fn is_unsaved(&self, id: &EntryId) -> bool {
-        let bucket = self.receivers.get(receiver_of(&id.receiver)).and_then(|it| it.bucket(&id.receiver, id.hash()));
+        let bucket = self.receivers.get(&id.receiver).and_then(|receiver| receiver.lane.buckets.get(&id.hash()));
         bucket.is_some_and(|bucket| bucket.unsaved.contains(&id.number))
     }
 
@@ -249,36 +239,14 @@ impl Lanes {
         Some((permit, work))
     }
 
-    /// Records that a batch needs a permit for another attempt.
-    pub(super) fn block(&mut self, permit: &mut LanePermit, now: ShardTime) {
-        let name = Arc::clone(&permit.lane);
-        self.receiver(&name).change_lane(&name, |lane| lane.block(permit, now));
-    }
-
-    /// Records that a batch is waiting for a limit, and cannot start before `until`.
-    ///
-    /// If permits are scarce, the lane is parked until then, and the batch is expected to give up its permit.
-    pub(super) fn throttled(&mut self, permit: &LanePermit, until: ShardTime) {
-        let receiver = self.receiver(&permit.lane);
-        let parks = receiver.is_contended();
-        receiver.change_lane(&permit.lane, |lane| lane.throttled(permit, until, parks));
-    }
-
-    /// Records that a batch is within its limits, which lets the next batch of a dedicated lane start.
-    pub(super) fn admitted(&mut self, permit: &mut LanePermit) {
-        let name = Arc::clone(&permit.lane);
-        self.receiver(&name).change_lane(&name, |lane| lane.admitted(permit));
-    }
-
     /// Stops counting a batch against its lane's concurrency limit, because it is stuck behind other calls.
     pub(super) fn stalled(&mut self, permit: &mut LanePermit) {
-        let name = Arc::clone(&permit.lane);
-        self.receiver(&name).change_lane(&name, |lane| lane.stalled(permit));
+        self.receiver(&permit.lane).lane.stalled(permit);
     }
 
-    /// Returns `true` if other lanes of the same receiver cannot start until a batch like this one makes room.
-    pub(super) fn is_crowded(&mut self, permit: &LanePermit) -> bool {
-        self.receiver(&permit.lane).is_crowded(&permit.lane)
+    /// Returns `true` if the lane cannot start anything until a batch like this one makes room.
+    pub(super) fn is_full(&mut self, permit: &LanePermit) -> bool {
+        self.receiver(&permit.lane).is_full()
     }
 
     /// Completes a page read and releases its permit.
@@ -295,7 +263,7 @@ impl Lanes {
         if page.as_ref().is_some_and(|page| page.has_replies) {
             self.look_for_replies(permit.hash, now);
         }
-        self.receiver(&permit.lane).change_lane(&permit.lane, |lane| {
+        self.receiver(&permit.lane).change_lane(|lane| {
             lane.finish(permit, |bucket| match page {
                 Some(page) => bucket.apply_page(cursor, page, now, time),
                 None => bucket.read_failed(now),
@@ -315,17 +283,11 @@ impl Lanes {
     ) {
         let last = &entries[delivered.min(entries.len() - 1)].id;
         self.running_deadlines.remove(&last.stream);
-        self.count_ended(permit, &entries[..delivered]);
         let receiver = self.receiver(&permit.lane);
-        receiver.change_lane(&permit.lane, |lane| lane.finish(permit, |bucket| bucket.end_batch(last, status, now)));
-    }
-
-    /// Counts entries of a batch that have ended in the store.
-    pub(super) fn count_ended(&mut self, permit: &LanePermit, entries: &[Arc<OutboxEntry>]) {
-        let receiver = self.receiver(&permit.lane);
-        for entry in entries {
-            receiver.count_delivered(&permit.lane, &entry.id.method);
+        for entry in &entries[..delivered] {
+            receiver.count_delivered(&entry.id.method);
         }
+        receiver.change_lane(|lane| lane.finish(permit, |bucket| bucket.end_batch(last, status, now)));
     }
 
     /// Records the start or the end of an attempt.
@@ -335,7 +297,7 @@ impl Lanes {
 
     /// Stops counting a running call as overdue. `next` is the time at which the next call of its batch was due.
     pub(super) fn exempt_from_lag(&mut self, id: &EntryId, next: Option<Timestamp>) {
-        self.receiver(&id.receiver).change_bucket(&id.receiver, id.hash(), |bucket| bucket.set_lagging(id, next));
+        self.receiver(&id.receiver).change_bucket(id.hash(), |bucket| bucket.set_lagging(id, next));
     }
 
     pub(super) fn count_interruption(&mut self, id: &EntryId) {

@@ -28,7 +28,7 @@ impl Dispatcher {
         if !self.needs_fallback(entry) {
             return None;
         }
-        let fallback = self.routes.reply_fallback(method)?;
+        let fallback = self.routes.methods.reply_fallback(method)?;
         context.is_paused(fallback).then_some(fallback)
     }
 

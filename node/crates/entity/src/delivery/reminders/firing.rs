@@ -8,8 +8,9 @@ use std::{sync::Arc, time::Duration};
 use http::HeaderMap;
 use outpost_call::context::error::CallError;
 use outpost_module::delivery::{
-    attempt::{Deliverable, DeliveryError, DeliveryInfo, DeliveryOverrides},
+    attempt::{Deliverable, DeliveryError, DeliveryInfo, DeliveryOverrides, MAX_CALL_GRACE},
     attempts::DeliveryOutcome,
+    saved_call::{self, SavedCall},
     source::MISSING_METHOD_PREFIX,
 };
 use outpost_proto::{
@@ -19,7 +20,6 @@ use outpost_proto::{
 };
 
 use super::{Reminders, reminder::SavedReminder, schedule::Alarm};
-use crate::delivery::call::{self, SavedCall};
 
 /// A due reminder that has been checked out of the schedule. It is returned to the schedule on drop.
 pub(super) struct Firing {
@@ -110,12 +110,13 @@ impl Firing {
 #[async_trait::async_trait]
 impl Deliverable for Firing {
     fn details(&self) -> DeliveryInfo {
+        let grace = self.reminders.engine.policy.grace.min(MAX_CALL_GRACE);
         DeliveryInfo {
             kind: DeliveryKind::Reminder,
             name: self.alarm.reminder.name.clone(),
             key: Some(self.key.clone()),
             idempotency_key: self.alarm.reminder.firing(),
-            overrides: DeliveryOverrides::default(),
+            overrides: DeliveryOverrides { grace: Some(grace), ..DeliveryOverrides::default() },
         }
     }
 
@@ -148,9 +149,9 @@ impl Deliverable for Firing {
         let SavedReminder { method, request, trace, .. } = &self.alarm.reminder;
         self.reminders.schedule.expect_call(&self.key, call_id);
         let call = SavedCall { method, request, trace, call_id, timeout, headers: HeaderMap::new() };
-        let status = call.send(context, &context.channel(), "reminder").await.status;
+        let status = call.send(context.tasks.supervisor(), &context.channel(), "reminder").await.status;
         // If the firing is no longer pending, treat it as delivered. A method can commit and still return an error.
-        if self.is_pending() { call::result(&status) } else { Ok(()) }
+        if self.is_pending() { saved_call::result(&status) } else { Ok(()) }
     }
 }
 

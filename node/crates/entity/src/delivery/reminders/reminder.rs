@@ -99,7 +99,7 @@ impl Reminder {
         let start = options.start.take();
         if options != CallOptions::default() {
             return Err(Status::internal(format!(
-                "invalid reminder `{name}`: `reply_to`, `within` and `unordered` only apply to one-way calls"
+                "invalid reminder `{name}`: `reply_to`, `within`, `unordered` and `priority` only apply to one-way calls and jobs"
             )));
         }
         if key.as_ref() != Some(entity) {

@@ -2,9 +2,6 @@
 //!
 //! Buckets whose last delivery failed are limited to half of the lane's concurrency, so that one unavailable receiver
 //! shard cannot starve the others.
-//!
-//! A dedicated lane starts nothing while one of its batches is waiting for a limit. The rest of its backlog therefore
-//! waits in the store, at no cost.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +14,7 @@ use super::bucket::{Bucket, BucketCursor, ShardTime, min_option};
 
 #[derive(Debug)]
 pub(super) struct Lane {
-    pub(super) name: Arc<str>,
+    name: Arc<str>,
     /// Buckets indexed by key hash. They are boxed because most events insert and remove a bucket, which shifts the
     /// map's values.
     pub(super) buckets: BTreeMap<u16, Box<Bucket>>,
@@ -25,18 +22,8 @@ pub(super) struct Lane {
     failing: BucketQueue,
     /// Number of batches that no longer count toward the concurrency limit.
     stalled: usize,
-    /// Number of batches that are waiting for a limit.
-    pub(super) blocked: usize,
-    /// The earliest time at which a batch that is waiting for a limit can continue, if the lane has such a batch.
-    pub(super) throttled_until: Option<ShardTime>,
-    /// Time until which the lane holds no permit, because a rate limit would not let it start anything.
-    pub(super) parked_until: Option<ShardTime>,
-    /// Time at which the lane last started some work.
-    last_turn: ShardTime,
     /// Total size of the entries in all inboxes, in bytes.
     pub(super) bytes: usize,
-    /// Approximate number of undelivered entries.
-    pub(super) pending: u64,
 }
 
 #[derive(Debug, Default)]
@@ -52,8 +39,6 @@ pub(in crate::delivery::events) struct LanePermit {
     pub(in crate::delivery::events) lane: Arc<str>,
     pub(in crate::delivery::events) hash: u16,
     pub(in crate::delivery::events) has_failed: bool,
-    /// Whether the lane is waiting for this batch to be admitted.
-    pub(in crate::delivery::events) blocks_lane: bool,
     is_stalled: bool,
 }
 
@@ -73,18 +58,8 @@ impl Lane {
             healthy: BucketQueue::default(),
             failing: BucketQueue::default(),
             stalled: 0,
-            blocked: 0,
-            throttled_until: None,
-            parked_until: None,
-            last_turn: ShardTime::ZERO,
             bytes: 0,
-            pending: 0,
         }
-    }
-
-    /// Returns the method that the lane is dedicated to, or `None` if it is shared.
-    pub(super) fn method(&self) -> Option<&str> {
-        Some(&self.name[self.name.find('/')?..self.name.rfind('#')?])
     }
 
     fn queue(&mut self, has_failed: bool) -> &mut BucketQueue {
@@ -92,7 +67,7 @@ impl Lane {
     }
 
     /// Returns the number of reads and batches that count toward the concurrency limit.
-    pub(super) fn running(&self) -> usize {
+    fn running(&self) -> usize {
         self.healthy.running + self.failing.running
     }
 
@@ -106,8 +81,8 @@ impl Lane {
     }
 
     /// Returns the due time and hash of the next bucket to process, or `None` if the lane is idle or at capacity.
-    fn next(&self, concurrency: usize) -> Option<(ShardTime, u16)> {
-        if self.running() >= concurrency || self.throttled_until.is_some() {
+    pub(super) fn next(&self, concurrency: usize) -> Option<(ShardTime, u16)> {
+        if self.running() >= concurrency {
             return None;
         }
         // Reserve half of the permits for healthy buckets, so that failing ones cannot starve them.
@@ -115,11 +90,6 @@ impl Lane {
             return self.healthy.waiting.first().copied();
         }
         min_option(self.healthy.waiting.first(), self.failing.waiting.first()).copied()
-    }
-
-    /// Returns the lane's place in its receiver's queue. A lane moves to the back whenever it starts some work.
-    pub(super) fn next_turn(&self, concurrency: usize) -> Option<ShardTime> {
-        self.next(concurrency).map(|(at, _)| at.max(self.parked_until.unwrap_or(self.last_turn)))
     }
 
     /// Applies `change` to a bucket and updates the queues and byte count to match.
@@ -157,48 +127,11 @@ impl Lane {
         let (at, hash) = self.next(concurrency)?;
         let has_failed = self.buckets[&hash].has_failed;
         self.queue(has_failed).running += 1;
-        self.last_turn = now;
-        self.parked_until = None;
         let work = self.change(hash, |bucket| match bucket.begin_batch(now) {
             Some(entries) => LaneWork::Batch(entries),
             None => LaneWork::Read(bucket.begin_read(at, next_number)),
         });
-        let mut permit =
-            LanePermit { lane: Arc::clone(&self.name), hash, has_failed, blocks_lane: false, is_stalled: false };
-        if matches!(work, LaneWork::Batch(_)) {
-            self.block(&mut permit, now);
-        }
-        Some((permit, work))
-    }
-
-    /// Makes a dedicated lane wait until a batch has been admitted.
-    pub(super) fn block(&mut self, permit: &mut LanePermit, now: ShardTime) {
-        if !permit.blocks_lane && self.method().is_some() {
-            permit.blocks_lane = true;
-            self.blocked += 1;
-            self.throttled_until = Some(now);
-        }
-    }
-
-    fn unblock(&mut self) {
-        self.blocked -= 1;
-        if self.blocked == 0 {
-            self.throttled_until = None;
-        }
-    }
-
-    pub(super) fn throttled(&mut self, permit: &LanePermit, until: ShardTime, parks: bool) {
-        if permit.blocks_lane {
-            self.throttled_until = Some(until);
-            self.parked_until = parks.then_some(until);
-        }
-    }
-
-    pub(super) fn admitted(&mut self, permit: &mut LanePermit) {
-        if permit.blocks_lane {
-            permit.blocks_lane = false;
-            self.unblock();
-        }
+        Some((LanePermit { lane: Arc::clone(&self.name), hash, has_failed, is_stalled: false }, work))
     }
 
     pub(super) fn stalled(&mut self, permit: &mut LanePermit) {
@@ -215,9 +148,6 @@ impl Lane {
             self.stalled -= 1;
         } else {
             self.queue(permit.has_failed).running -= 1;
-        }
-        if permit.blocks_lane {
-            self.unblock();
         }
         self.change(permit.hash, change);
     }

@@ -10,8 +10,6 @@ const PAGE_SIZE: usize = 3;
 /// Test harness that pairs `Lanes` with an in-memory store.
 struct TestOutbox {
     lanes: Lanes,
-    /// The lane that new entries are sent to.
-    lane: String,
     now: ShardTime,
     stored: BTreeMap<(u16, Vec<u8>, i64), OutboxEntry>,
     /// Work in progress. Reads also hold the page as it was when they started.
@@ -23,18 +21,11 @@ struct TestOutbox {
 impl TestOutbox {
     fn new(concurrency: usize, buffer_bytes: usize) -> Self {
         let lanes = Lanes::new(concurrency, buffer_bytes);
-        Self {
-            lanes,
-            lane: "mail".to_owned(),
-            now: NOW,
-            stored: BTreeMap::new(),
-            running: VecDeque::new(),
-            delivered: Vec::new(),
-        }
+        Self { lanes, now: NOW, stored: BTreeMap::new(), running: VecDeque::new(), delivered: Vec::new() }
     }
 
     fn stage(&mut self, hash: u16, stream: u8) -> Arc<OutboxEntry> {
-        let receiver = self.lane.clone();
+        let receiver = "mail".to_owned();
         let number = self.lanes.begin_save(&receiver, hash);
         let id = EntryId { receiver, hash: hash.into(), stream: vec![stream], number, ..EntryId::default() };
         let entry = OutboxEntry { id, ..OutboxEntry::default() };
@@ -127,7 +118,7 @@ fn stuck_lane_respects_its_memory_limit() {
     }
     while outbox.begin() {}
     assert_eq!(outbox.running.len(), 2);
-    assert!(outbox.lanes.receivers["mail"].bytes < 2 * 4096);
+    assert!(outbox.lanes.receivers["mail"].lane.bytes < 2 * 4096);
     assert_eq!(outbox.lanes.pending("mail"), 10_000);
 }
 
@@ -153,61 +144,6 @@ fn entry_is_not_delivered_while_its_save_is_in_progress() {
     outbox.lanes.finish_save(&unsaved, false, NOW, Timestamp::MIN);
     outbox.drain(0);
     assert_eq!(outbox.delivered, [(0, 0), (0, 1)]);
-}
-
-#[test]
-fn dedicated_lane_starts_one_batch_per_admission() {
-    let mut outbox = TestOutbox::new(4, 1 << 20);
-    outbox.lane = "mail/a.Mail/Send#0".to_owned();
-    for hash in 0..3 {
-        outbox.send(hash, 0);
-    }
-    assert!(outbox.begin() && !outbox.begin());
-    outbox.lanes.throttled(&outbox.running[0].0, Duration::from_secs(9));
-    assert_eq!(outbox.lanes.describe(NOW, Timestamp::MIN)[0].next_attempt_ms, Some(9000));
-    outbox.lanes.admitted(&mut outbox.running[0].0);
-    assert!(outbox.begin() && !outbox.begin());
-}
-
-#[test]
-fn hanging_keys_leave_room_for_another_key() {
-    let mut outbox = TestOutbox::new(16, 1 << 20);
-    for key in 0..20 {
-        outbox.lane = format!("mail/a.Mail/Send#{key}");
-        for hash in 0..100 {
-            outbox.send(key * 100 + hash, 0);
-        }
-        let before = outbox.running.len();
-        while outbox.begin() {
-            outbox.lanes.admitted(&mut outbox.running.back_mut().unwrap().0);
-        }
-        assert!(outbox.running.len() > before, "key {key} should have started a call");
-    }
-    assert!(outbox.running.len() <= 4 * 16);
-}
-
-#[test]
-fn throttled_keys_are_parked_and_leave_room_for_the_shared_lane() {
-    let mut outbox = TestOutbox::new(4, 1 << 20);
-    for key in 0..20 {
-        outbox.lane = format!("mail/a.Mail/Send#{key}");
-        outbox.send(key, 0);
-    }
-    while outbox.begin() {}
-    assert_eq!(outbox.running.len(), 16);
-    outbox.lane = "mail".to_owned();
-    outbox.send(20, 0);
-    assert!(outbox.begin() && !outbox.begin());
-
-    for _ in 0..5 {
-        outbox.lanes.throttled(&outbox.running[0].0, Duration::from_secs(9));
-        outbox.end(0, StreamStatus::Retry(NOW));
-    }
-    while outbox.begin() {}
-    assert_eq!(outbox.running.len(), 16, "the four keys that were waiting should have started");
-    assert_eq!(outbox.lanes.next(), None);
-    outbox.end(0, StreamStatus::Drained);
-    assert_eq!(outbox.lanes.next(), Some(Duration::from_secs(9)));
 }
 
 proptest! {
@@ -246,7 +182,7 @@ fn entry_that_is_saved_during_the_first_scan_is_counted_once() {
         let below = outbox.lanes.summary_limit();
         let summary = BucketSummary {
             hash: 1,
-            receiver: outbox.lane.clone(),
+            receiver: "mail".to_owned(),
             method: String::new(),
             entries: outbox.stored.values().filter(|stored| stored.id.number < below).count() as u64,
             oldest: Timestamp::MIN,

@@ -1,0 +1,89 @@
+//! Turns calls into jobs.
+
+use outpost_module::{
+    Context,
+    jobs::{description::JobId, runner::JobRunner},
+};
+use outpost_proto::shard::Key;
+use outpost_store::{
+    batch::EntityChange,
+    jobs::row::{JobPayload, NewJob},
+};
+use tonic::Status;
+
+use super::call::{Call, JobAction};
+
+/// Returns an error if the method already has as many unfinished jobs as it may.
+pub(super) fn check_backlog(runner: &JobRunner, method: &str) -> Result<(), Status> {
+    let limit = runner.policy.max_backlog;
+    if runner.pending(method) < limit {
+        return Ok(());
+    }
+    Err(Status::resource_exhausted(format!(
+        "job backlog is full: `{method}` has {limit} unfinished jobs (`delivery.max_backlog`); run `outpost job list` \
+         for details"
+    )))
+}
+
+/// Returns the job that makes `call` on behalf of a module, and of its entity `sender_key` unless that is empty.
+pub(super) fn build(context: &Context, runner: &JobRunner, sender_key: &[u8], call: Call) -> NewJob {
+    let Call { method, request, trace, options, .. } = call;
+    let routes = &runner.routes;
+    let queue = routes.queues.get(&method);
+    let now = runner.clock.now();
+    let schedule = options.schedule(now);
+    let id = match options.job {
+        Some(JobAction::Enqueue(id)) => id,
+        _ => JobId::generate(now),
+    };
+    let is_ordered = queue.is_some_and(|queue| queue.is_ordered == Some(true));
+    let transactional_since = options.reply_to.and_then(|_| routes.transactional_since(&context.channel(), &method));
+    NewJob {
+        id: id.to_string(),
+        nonce: rand::random(),
+        priority: if is_ordered { 0 } else { options.priority },
+        created_at: now,
+        due_at: schedule.not_before.unwrap_or(now).max(now),
+        deadline: schedule.deadline,
+        key: queue.map_or_else(Vec::new, |queue| queue.key_of(&request)),
+        sender: context.module().module().to_owned(),
+        sender_key: sender_key.to_vec(),
+        receiver_key: routes.receiver_key(&method, &request).as_ref().map_or(&[][..], Key::as_bytes).to_vec(),
+        reply_to: options.reply_to.unwrap_or_default().to_owned(),
+        queue: method,
+        payload: JobPayload {
+            request,
+            trace,
+            sender_identity: options.sender_identity,
+            transactional_since: transactional_since.map(|epoch| epoch.0),
+            ..JobPayload::default()
+        },
+    }
+}
+
+/// Moves the jobs and cancellations among an entity's calls into its change, and returns the calls for its outbox.
+pub(crate) fn stage(context: &Context, change: &mut EntityChange, sent: Vec<Call>) -> Vec<Call> {
+    if sent.is_empty() {
+        return sent;
+    }
+    let runner = JobRunner::of(context);
+    let mut others = Vec::with_capacity(sent.len());
+    for call in sent {
+        match &call.options.job {
+            Some(JobAction::Cancel(id)) => change.cancelled_jobs.push(id.to_string()),
+            None if !runner.routes.needs_job(&call.method) => others.push(call),
+            _ => change.jobs.push(build(context, &runner, change.key.as_bytes(), call)),
+        }
+    }
+    others
+}
+
+/// Tells the nodes about the jobs of a change that may have been committed.
+pub(crate) fn announce(context: &Context, change: &EntityChange) {
+    for job in &change.jobs {
+        JobRunner::of(context).announce_job(job);
+    }
+    if !change.cancelled_jobs.is_empty() {
+        JobRunner::of(context).announce_cancellation();
+    }
+}

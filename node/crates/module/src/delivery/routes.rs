@@ -1,0 +1,57 @@
+//! What a node needs to know about the program's methods in order to store and deliver calls to them.
+
+use std::sync::Arc;
+
+use indexmap::{IndexMap, IndexSet};
+use outpost_call::call::{channel::Channel, shard::key_field::KeyReader};
+use outpost_proto::{id::Epoch, shard::Key};
+
+use crate::queue_options::QueueOptions;
+
+#[derive(Debug, Default)]
+pub struct MethodRoutes {
+    /// Names of the receiving modules, indexed by service name.
+    pub receivers: IndexMap<String, String>,
+    /// Key extractors, indexed by method path.
+    pub keys: IndexMap<String, KeyReader>,
+    /// The declared queues, indexed by method path.
+    pub queues: IndexMap<String, Arc<QueueOptions>>,
+    /// Paths of the methods that commit their change and the end of the call in one transaction.
+    pub transactional: IndexSet<String>,
+    /// The methods that receive replies whose own method is missing, indexed by service name.
+    pub reply_fallbacks: IndexMap<String, String>,
+}
+
+impl MethodRoutes {
+    /// Returns the method that receives the replies to a `method` that this version doesn't have.
+    pub fn reply_fallback(&self, method: &str) -> Option<&String> {
+        self.reply_fallbacks.get(service_of(method))
+    }
+
+    /// Returns the routing key of an encoded request, or `None` if the method has no key.
+    pub fn receiver_key(&self, method: &str, request: &[u8]) -> Option<Key> {
+        self.keys.get(method)?.read(request).ok()
+    }
+
+    /// Returns the name of the module that implements `method`, or `method` itself if it is unknown.
+    pub fn module_of<'a>(&'a self, method: &'a str) -> &'a str {
+        self.receivers.get(service_of(method)).map_or(method, String::as_str)
+    }
+
+    /// Returns `true` if even the events and one-way calls for `method` are stored as jobs.
+    pub fn needs_job(&self, method: &str) -> bool {
+        self.queues.get(method).is_some_and(|queue| queue.is_limited())
+    }
+
+    /// Returns the epoch to store with a call that has a reply, if the call is transactional (INV-26).
+    pub fn transactional_since(&self, channel: &Channel, method: &str) -> Option<Epoch> {
+        if !self.transactional.contains(method) {
+            return None;
+        }
+        channel.internal_since(method).unwrap_or_default()
+    }
+}
+
+fn service_of(method: &str) -> &str {
+    method.split('/').nth(1).unwrap_or_default()
+}

@@ -1,0 +1,309 @@
+//! Cluster-wide cron jobs, each of which is one job that is scheduled again whenever it ends.
+//!
+//! **Invariant:** runs of the same job never overlap. A run is only polled while its node still holds the lease under
+//! which it started, and its claim is only taken away once that lease has expired.
+
+use std::{error::Error as _, future::poll_fn, panic::AssertUnwindSafe, sync::Arc, task::Poll, time::Duration};
+
+use futures_util::{FutureExt as _, future::BoxFuture};
+use outpost_call::{
+    context::{error_marks::is_committed, panics::panic_text},
+    supervision::RunTimes,
+};
+use outpost_core::{BoxError, machine::ClusterClock};
+use outpost_proto::{
+    delivery::JobState,
+    id::{ModuleName, Timestamp},
+    text::with_causes,
+};
+use outpost_store::{
+    engine::StoreError,
+    jobs::row::{JobPayload, NewJob},
+};
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+
+use super::{
+    attempt::{ExecutionError, JobExecutor, JobRequest},
+    queue::{QueueState, cron_id},
+    runner::JobRunner,
+    worker,
+};
+use crate::{
+    Context, RestartPolicy, callable,
+    delivery::{
+        attempt::{AttemptHost, DeliveryEngine, DeliveryError, DeliveryOverrides, MOVING_MESSAGE, failure},
+        cron::Cron,
+        outcome::Outcome,
+        saved_call::CallResult,
+    },
+};
+
+/// Delay before trying again to store a job's schedule.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How often an idle run is woken up to check that the node still holds its lease.
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A handle for configuring a cron job, returned by [`Context::cron`].
+///
+/// Dropping the handle does not cancel the job.
+///
+/// # Examples
+///
+/// ```
+/// # use std::time::Duration;
+/// # use outpost::{BoxError, Context, Cron};
+/// # async fn rebuild_index() -> Result<(), BoxError> { Ok(()) }
+/// # fn new(ctx: Context) -> Result<(), BoxError> {
+/// ctx.cron("index", Cron::new("@daily", "UTC")?, rebuild_index).timeout(Duration::from_secs(3600));
+/// # Ok(()) }
+/// ```
+#[derive(Debug, Clone, Default)]
+pub struct CronJob {
+    timeout: Arc<Mutex<Option<Duration>>>,
+}
+
+impl CronJob {
+    /// Sets the maximum duration of a run.
+    ///
+    /// A run that exceeds this limit is cancelled and counted as a failed attempt. Defaults to the `delivery.timeout`
+    /// setting, which is one minute unless configured otherwise.
+    pub fn timeout(&self, limit: Duration) {
+        *self.timeout.lock() = Some(limit);
+    }
+}
+
+impl Context {
+    /// Registers a job that runs `work` on a cron schedule.
+    ///
+    /// The job runs once per occurrence across the whole cluster, regardless of how many hosts or shards the module
+    /// has. If several occurrences are missed during an outage, the job runs only once to catch up. See [`Cron`] for
+    /// the expression syntax.
+    ///
+    /// Deploying a new job or changing its schedule does not trigger a run. The job waits for its next occurrence.
+    ///
+    /// The job has the ID `cron:MODULE:NAME`. Use `outpost job get ID` to see its recent runs and the next one, and
+    /// `outpost delivery run MODULE NAME` to trigger a run manually.
+    ///
+    /// # Retries
+    ///
+    /// A run that returns an error, panics or [times out](CronJob::timeout) is retried with exponential backoff, so `work`
+    /// should be idempotent. After `delivery.max_attempts` failed attempts, the job skips to its next occurrence.
+    ///
+    /// If a stateless module moves, a run in progress finishes where it is. For a module with state, it is cancelled after
+    /// half of `cluster.seal_timeout`, and restarted on the new host. If the same run is interrupted by four crashes, it
+    /// is dead-lettered, and the job is suspended until an operator retries or discards it.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use outpost::{BoxError, Context, Cron};
+    /// # async fn send_report() -> Result<(), BoxError> { Ok(()) }
+    /// # fn new(ctx: Context) -> Result<(), BoxError> {
+    /// ctx.cron("report", Cron::new("0 9 * * MON", "Europe/Berlin")?, send_report);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Panics
+    ///
+    /// Panics if a job with the same name is already registered on this instance. When called from a factory, this
+    /// causes the module to fail to start.
+    pub fn cron<F>(&self, name: &'static str, cron: Cron, work: impl FnMut() -> F + Send + 'static) -> CronJob
+    where
+        F: Future<Output = Result<(), BoxError>> + Send + 'static,
+    {
+        assert!(self.ownership.add_job(name), "duplicate job name `{name}`; job names must be unique within a module");
+        let settings = CronJob::default();
+        // Only the shard that owns hash 0 runs the job.
+        if self.range().first() != 0 {
+            return settings;
+        }
+        let Some(runner) = self.shared.get::<JobRunner>() else { return settings };
+        runner.activate();
+        let queue = runner.queue(&cron_id(self.module().module(), name));
+        queue.has_cron_handler.get_or_init(|| ());
+        queue.wake();
+        self.tasks.supervisor().set_task_times(name, RunTimes { is_job: true, ..RunTimes::default() });
+        let work = callable(work);
+        let executor = Arc::new(CronExecutor {
+            engine: DeliveryEngine::of(self),
+            runner,
+            queue,
+            name,
+            cron,
+            settings: settings.clone(),
+            work: Box::new(move || work().boxed()),
+        });
+        self.supervise(name, RestartPolicy::Always, move || Arc::clone(&executor).serve().map(Ok));
+        settings
+    }
+}
+
+struct CronExecutor {
+    engine: DeliveryEngine,
+    runner: Arc<JobRunner>,
+    queue: Arc<QueueState>,
+    name: &'static str,
+    cron: Cron,
+    settings: CronJob,
+    work: Box<dyn Fn() -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync>,
+}
+
+impl CronExecutor {
+    /// Runs the job while the instance is serving. Never returns.
+    async fn serve(self: Arc<Self>) {
+        // The node's health probe reports store failures.
+        while !self.register().await.unwrap_or(false) {
+            sleep(RETRY_DELAY).await;
+        }
+        let worker = worker::run(Arc::clone(&self.runner), Arc::clone(&self.queue), Arc::clone(&self) as _);
+        tokio::join!(worker, self.watch());
+    }
+
+    /// Stores the job with this instance's schedule, and returns `true` once it has that.
+    ///
+    /// This only happens when an instance starts serving. Otherwise, hosts that run different versions during a rollout
+    /// would keep overwriting each other's schedule.
+    async fn register(&self) -> Result<bool, StoreError> {
+        let store = &self.runner.store;
+        let id = &self.queue.name;
+        let now = self.runner.clock.until_trusted().await;
+        let due_at = self.cron.next_after(now).unwrap_or(Timestamp::MAX);
+        let payload = JobPayload { cron: self.cron.to_string(), ..JobPayload::default() };
+        let Some(row) = store.job(id).await? else {
+            let sender = self.queue.module.to_string();
+            let job = NewJob { id: id.clone(), queue: id.clone(), sender, payload, ..NewJob::default() };
+            store.enqueue(Arc::new(NewJob { nonce: rand::random(), created_at: now, due_at, ..job })).await?;
+            return Ok(true);
+        };
+        // Allow for an operator who has skipped one run. Anything later was computed from a wrong clock.
+        let is_ahead = Some(row.job.due_at) > self.cron.next_after(due_at);
+        if row.job.payload == payload && !is_ahead {
+            return Ok(true);
+        }
+        store.reschedule_job(id, &payload, due_at).await?;
+        self.runner.announce(id);
+        Ok(row.state != JobState::Running)
+    }
+
+    /// Keeps the times of the last and the next run up to date for operators. Never returns.
+    async fn watch(&self) {
+        let mut progress = self.queue.progress.subscribe();
+        loop {
+            let planned = progress.borrow_and_update().1;
+            match self.runner.store.job(&self.queue.name).await {
+                Ok(Some(row)) => {
+                    let last_ms = row.log.attempts.last().map_or(0, |attempt| attempt.started_ms);
+                    let next_ms = if row.state == JobState::DeadLetter { 0 } else { row.job.due_at.0 };
+                    let times = RunTimes { last_ms, next_ms, is_job: true };
+                    self.engine.context.tasks.supervisor().set_task_times(self.name, times);
+                }
+                // The store has been restored from a backup that predates the job.
+                Ok(None) => drop(self.register().await),
+                Err(_) => {}
+            }
+            let revision = self.runner.store.revision();
+            let mut conditions = self.runner.store.condition();
+            tokio::select! {
+                _ = progress.wait_for(|(_, next)| *next != planned) => {}
+                _ = conditions.wait_for(|condition| condition.revision != revision) => {}
+            }
+        }
+    }
+
+    fn has_state(&self) -> bool {
+        self.engine.context.tasks.supervisor().has_state()
+    }
+
+    /// Runs the job's code for as long as the node holds the lease of the given term.
+    async fn run_leased(&self, term: u64) -> Result<(), ExecutionError> {
+        let context = &self.engine.context;
+        let lease = context.tasks.gate().lease();
+        let mut run = AssertUnwindSafe(context.trace(self.name, async { (self.work)().await }).boxed()).catch_unwind();
+        // Check the lease before every poll, so that the run makes no progress once another host may have taken over.
+        let mut leased = poll_fn(|cx| {
+            if !lease.holds(term) {
+                return Poll::Ready(None);
+            }
+            run.poll_unpin(cx).map(Some)
+        });
+        loop {
+            match timeout(LEASE_CHECK_INTERVAL, &mut leased).await {
+                Ok(Some(Ok(result))) => return Ok(result.or_else(classify_error)?),
+                Ok(Some(Err(panic))) => {
+                    return Err(DeliveryError::Failed(format!("job panicked: {}", panic_text(&*panic))).into());
+                }
+                Ok(None) => {
+                    let error = DeliveryError::Postponed("the node lost its lease".to_owned());
+                    return Err(ExecutionError { is_interruption: true, ..error.into() });
+                }
+                // Poll again to recheck the lease, even though the run itself has not been woken.
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+#[async_trait::async_trait]
+impl AttemptHost for CronExecutor {
+    fn module(&self) -> &ModuleName {
+        self.engine.module()
+    }
+
+    fn clock(&self) -> &ClusterClock {
+        self.engine.clock()
+    }
+
+    fn serves(&self) -> bool {
+        self.engine.serves() && !self.runner.stopping.is_cancelled()
+    }
+
+    async fn draining(&self) {
+        self.engine.draining().await;
+    }
+}
+
+#[async_trait::async_trait]
+impl JobExecutor for CronExecutor {
+    fn may_claim(&self, _: &QueueState) -> bool {
+        self.serves() && self.engine.context.tasks.gate().lease().valid_term().is_some()
+    }
+
+    fn spawn(&self, attempt: BoxFuture<'static, ()>) {
+        self.engine.spawn(attempt);
+    }
+
+    fn overrides(&self) -> DeliveryOverrides {
+        let grace = self.has_state().then_some(self.engine.policy.grace);
+        DeliveryOverrides { timeout: *self.settings.timeout.lock(), grace, ..DeliveryOverrides::default() }
+    }
+
+    async fn execute(&self, _: JobRequest<'_>) -> Result<CallResult, ExecutionError> {
+        let tasks = &self.engine.context.tasks;
+        // The run may change the module's state, so a move has to wait for it.
+        let _pass = self.has_state().then(|| tasks.gate().part());
+        if !tasks.serves() {
+            return Err(DeliveryError::Postponed(MOVING_MESSAGE.to_owned()).into());
+        }
+        let Some(term) = tasks.gate().lease().valid_term() else {
+            return Err(DeliveryError::Postponed("the node does not hold a lease".to_owned()).into());
+        };
+        let result = self.run_leased(term).await;
+        if let Err(ExecutionError { error: DeliveryError::Failed(error), .. }) = &result {
+            tasks.supervisor().task_failed(self.name, error);
+        }
+        result.map(|()| CallResult::Ended(Outcome::Done(Vec::new().into())))
+    }
+}
+
+/// Converts an error returned by a job into an attempt result.
+///
+/// As with methods, a [`Status`] wrapped in `commit_anyway` counts as a success.
+fn classify_error(error: BoxError) -> Result<(), DeliveryError> {
+    match error.downcast_ref::<Status>() {
+        Some(status) if is_committed(status) => Ok(()),
+        Some(status) if status.source().is_none() => Err(failure(status)),
+        _ => Err(DeliveryError::Failed(with_causes(&*error))),
+    }
+}

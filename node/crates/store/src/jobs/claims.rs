@@ -1,0 +1,293 @@
+//! Claims the jobs that are due.
+//!
+//! A queue without limits takes one transaction. For a queue with limits, a node reads a [`QueueSnapshot`], decides
+//! which keys may start how many jobs, and claims them on the condition that nobody else has claimed any since.
+//!
+//! **Invariant (INV-27):** a snapshot never has fewer running jobs than the queue has when its version is replaced.
+
+use indexmap::IndexMap;
+use outpost_proto::{
+    id::{Incarnation, Timestamp},
+    shard::MAX_KEY,
+};
+
+use super::row::{JobRow, job_columns};
+use crate::{
+    dialect::Dialect,
+    engine::{Columns, SqlTransaction, StoreError, StoreValue},
+    node_store::NodeStore,
+};
+
+/// Maximum number of keys that one statement of a snapshot reads.
+const KEYS_PER_PAGE: usize = 128;
+
+const PROMOTE: &str = "UPDATE outpost_jobs SET state = 'ready', holds_key = 0 WHERE ctid = ANY (ARRAY( \
+         SELECT ctid FROM outpost_jobs WHERE state = 'scheduled' AND queue = $1 AND due_ms <= $2 \
+         ORDER BY due_ms LIMIT 1000 FOR UPDATE SKIP LOCKED \
+     ))";
+const NEXT_DUE: &str =
+    "SELECT due_ms FROM outpost_jobs WHERE state = 'scheduled' AND queue = $1 ORDER BY due_ms LIMIT 1";
+
+/// Visits each key with one index lookup, however many jobs it has.
+const READ_KEYS: &str = "WITH RECURSIVE page (_key, _position) AS ( \
+         SELECT (SELECT key FROM outpost_jobs WHERE state = 'ready' AND queue = $1 AND key >= $2 ORDER BY key LIMIT 1), 1 \
+         UNION ALL \
+         SELECT (SELECT key FROM outpost_jobs WHERE state = 'ready' AND queue = $1 AND key > _key ORDER BY key LIMIT 1), \
+             _position + 1 \
+         FROM page WHERE _key IS NOT NULL AND _position < $3 \
+     ) \
+     SELECT _key, \
+         (SELECT count(*) FROM ( \
+             SELECT 1 FROM outpost_jobs WHERE state = 'ready' AND queue = $1 AND key = _key LIMIT $4 \
+         ) AS ready), \
+         (SELECT holds_key FROM outpost_jobs WHERE holds_key = 1 AND queue = $1 AND key = _key LIMIT 1), \
+         (SELECT next_us FROM outpost_queue_keys WHERE name = $5 AND key = _key), \
+         (SELECT limits FROM outpost_queue_keys WHERE name = $5 AND key = _key) \
+     FROM page WHERE _key IS NOT NULL";
+
+/// Builds the statement that claims jobs, given the condition that selects them.
+///
+/// A job's due time never goes back, so that a node with a slow clock doesn't repeat the occurrence of a cron job.
+macro_rules! claim {
+    ($selection:literal) => {
+        concat!(
+            "UPDATE outpost_jobs SET state = 'running', claim = $5, node = $6, generation = $7, \
+             due_ms = CASE WHEN due_ms > $8 THEN due_ms ELSE $8 END WHERE ",
+            $selection,
+            " AND ($9 = '' OR (SELECT version FROM outpost_queues WHERE name = $9) = $5) RETURNING ",
+            job_columns!()
+        )
+    };
+}
+const CLAIM_POSTGRES: &str = claim!(
+    "ctid = ANY (ARRAY(SELECT job.ctid FROM unnest($1, $2, $3) AS batch (_first, _last, _count), LATERAL ( \
+         SELECT ctid FROM outpost_jobs WHERE state = 'ready' AND queue = $4 AND key BETWEEN _first AND _last \
+         ORDER BY key, priority DESC, number LIMIT _count FOR UPDATE SKIP LOCKED \
+     ) AS job))"
+);
+const CLAIM_SQLITE: &str = claim!(
+    "number IN ( \
+         SELECT number FROM outpost_jobs WHERE state = 'ready' AND queue = $4 AND key BETWEEN $1 AND $2 \
+         ORDER BY key, priority DESC, number LIMIT $3 \
+     )"
+);
+
+/// The process that claims jobs from a queue.
+#[derive(Debug)]
+pub struct ClaimRequest<'a> {
+    pub queue: &'a str,
+    pub process: &'a Incarnation,
+    /// Random number that identifies the attempts.
+    pub claim: i64,
+    pub now: Timestamp,
+    /// Time up to which scheduled jobs become ready.
+    pub promote_until: Timestamp,
+}
+
+/// The queues that share a set of limits.
+#[derive(Debug, Clone)]
+pub struct LimitGroup {
+    pub name: String,
+    pub queues: Vec<String>,
+}
+
+/// The state that a queue's limits depend on.
+#[derive(Debug, Clone, Default)]
+pub struct QueueSnapshot {
+    pub version: i64,
+    /// Number of running jobs that count toward the limits.
+    pub running: u32,
+    /// State of the queue's rate limit.
+    pub next_us: u64,
+    /// Some of the keys that have ready jobs, in the order of their turns.
+    pub keys: Vec<KeySnapshot>,
+    /// Whether other keys may have ready jobs too.
+    pub is_truncated: bool,
+    /// Due time of the first scheduled job.
+    pub next_due: Option<Timestamp>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct KeySnapshot {
+    pub key: Vec<u8>,
+    /// Number of ready jobs, up to the number that was asked for.
+    pub ready: u32,
+    pub running: u32,
+    /// Whether a job that is waiting for a retry holds up the others.
+    pub is_held: bool,
+    /// State of the key's rate limit.
+    pub next_us: u64,
+    /// The limits that were set for the key as JSON, or an empty string.
+    pub limits: String,
+}
+
+/// The jobs to claim from a [`QueueSnapshot`], and the state of the rate limits afterwards.
+#[derive(Debug, Default)]
+pub struct ClaimPlan {
+    pub version: i64,
+    pub next_us: u64,
+    pub grants: Vec<KeyGrant>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyGrant {
+    pub key: Vec<u8>,
+    pub count: u32,
+    /// New state of the key's rate limit, if it has one.
+    pub next_us: Option<u64>,
+}
+
+impl ClaimRequest<'_> {
+    fn promote(&self) -> SqlTransaction {
+        SqlTransaction::default().write(PROMOTE, vec![self.queue.into(), self.promote_until.into()])
+    }
+
+    /// Adds the statement that claims jobs, given the first keys, last keys and counts of some ranges.
+    fn claim(
+        &self,
+        transaction: SqlTransaction,
+        dialect: Dialect,
+        ranges: [StoreValue; 3],
+        group: &str,
+    ) -> SqlTransaction {
+        let sql = match dialect {
+            Dialect::Postgres => CLAIM_POSTGRES,
+            Dialect::Sqlite => CLAIM_SQLITE,
+        };
+        let mut values = Vec::from(ranges);
+        values.extend([
+            self.queue.into(),
+            self.claim.into(),
+            self.process.node.as_str().into(),
+            self.process.generation.cast_signed().into(),
+            self.now.into(),
+            group.into(),
+        ]);
+        transaction.write(sql, values)
+    }
+}
+
+fn claimed(rows: Vec<Columns>) -> Vec<JobRow> {
+    let mut jobs: Vec<JobRow> = rows.into_iter().map(JobRow::read).collect();
+    jobs.sort_by_key(|row| (std::cmp::Reverse(row.job.priority), row.number));
+    jobs
+}
+
+fn first_time(rows: Vec<Columns>) -> Option<Timestamp> {
+    rows.into_iter().next().map(|mut row| row.time())
+}
+
+impl NodeStore {
+    /// Claims up to `count` jobs, whatever their keys. Also returns the due time of the first scheduled job.
+    pub async fn claim_jobs(
+        &self,
+        request: &ClaimRequest<'_>,
+        count: u32,
+    ) -> Result<(Vec<JobRow>, Option<Timestamp>), StoreError> {
+        let range = [StoreValue::Bytes(Vec::new()), StoreValue::Bytes(vec![u8::MAX; MAX_KEY]), i64::from(count).into()];
+        let ranges = range.map(|value| StoreValue::Array(vec![value]));
+        let transaction = request.claim(request.promote(), self.database.dialect(), ranges, "");
+        let [rows, next_due] = self.transact(transaction.read(NEXT_DUE, vec![request.queue.into()])).await?;
+        Ok((claimed(rows), first_time(next_due)))
+    }
+
+    /// Reads the keys from `first_key` on, wrapping around at the end, and counts up to `count` ready jobs for each.
+    pub async fn snapshot_queue(
+        &self,
+        request: &ClaimRequest<'_>,
+        group: &LimitGroup,
+        first_key: &[u8],
+        count: u32,
+    ) -> Result<QueueSnapshot, StoreError> {
+        const READ_VERSION: &str = "SELECT version, next_us FROM outpost_queues WHERE name = $1";
+        const READ_RUNNING: &str =
+            "SELECT key, count(*) FROM outpost_jobs WHERE state = 'running' AND queue = ANY ($1) GROUP BY key";
+        let page = |from: &[u8]| {
+            let length = KEYS_PER_PAGE as i64;
+            vec![request.queue.into(), from.into(), length.into(), i64::from(count).into(), group.name.as_str().into()]
+        };
+        // Each statement has its own snapshot, so the order matters. A claim changes the version before its jobs count
+        // as running, and a job that fails stops running before it holds its key.
+        let transaction = request
+            .promote()
+            .read(READ_VERSION, vec![group.name.as_str().into()])
+            .read(READ_RUNNING, vec![StoreValue::array(&group.queues, String::as_str)])
+            .read(READ_KEYS, page(first_key))
+            .read(READ_KEYS, page(&[]))
+            .read(NEXT_DUE, vec![request.queue.into()]);
+        let [version, running_rows, later, earlier, next_due] = self.transact(transaction).await?;
+
+        let mut snapshot = QueueSnapshot { next_due: first_time(next_due), ..QueueSnapshot::default() };
+        if let Some(mut row) = version.into_iter().next() {
+            snapshot.version = row.number();
+            snapshot.next_us = row.number().cast_unsigned();
+        }
+        let mut running: IndexMap<Vec<u8>, u32> = IndexMap::new();
+        for mut row in running_rows {
+            let key = row.bytes();
+            *running.entry(key).or_default() += row.number() as u32;
+        }
+        snapshot.running = running.values().sum();
+        let read_key = |mut row: Columns| {
+            let key = row.bytes();
+            KeySnapshot {
+                running: running.get(&key).copied().unwrap_or_default(),
+                key,
+                ready: row.number() as u32,
+                is_held: row.number() == 1,
+                next_us: row.number().cast_unsigned(),
+                limits: row.text(),
+            }
+        };
+        snapshot.keys.extend(later.into_iter().map(read_key));
+        if snapshot.keys.len() < KEYS_PER_PAGE {
+            snapshot.keys.extend(earlier.into_iter().map(read_key).filter(|it| *it.key < *first_key));
+        }
+        snapshot.is_truncated = snapshot.keys.len() >= KEYS_PER_PAGE;
+        Ok(snapshot)
+    }
+
+    /// Claims the jobs of a plan that has some grants. Returns none if another claim has replaced the plan's version.
+    pub async fn claim_planned(
+        &self,
+        request: &ClaimRequest<'_>,
+        group: &LimitGroup,
+        plan: &ClaimPlan,
+    ) -> Result<Vec<JobRow>, StoreError> {
+        const REPLACE_VERSION: &str = "INSERT INTO outpost_queues (name, version, next_us) VALUES ($1, $2, $3) \
+             ON CONFLICT (name) DO UPDATE SET version = $2, next_us = $3 WHERE outpost_queues.version = $4";
+        const SAVE_RATES: &str = "WITH batch (_key, _next_us) AS (SELECT * FROM unnest($1, $2)) \
+             INSERT INTO outpost_queue_keys (name, key, next_us, limits) SELECT $3, _key, _next_us, '' FROM batch \
+             WHERE (SELECT version FROM outpost_queues WHERE name = $3) = $4 \
+             ON CONFLICT (name, key) DO UPDATE SET next_us = excluded.next_us";
+        let name = group.name.as_str();
+        let values = vec![name.into(), request.claim.into(), plan.next_us.cast_signed().into(), plan.version.into()];
+        let mut transaction = SqlTransaction::default().write(REPLACE_VERSION, values);
+        let rates: Vec<_> = plan.grants.iter().filter_map(|grant| Some((&grant.key, grant.next_us?))).collect();
+        if !rates.is_empty() {
+            let keys = StoreValue::array(&rates, |(key, _)| &key[..]);
+            let times = StoreValue::array(&rates, |(_, next_us)| next_us.cast_signed());
+            transaction = transaction.write(SAVE_RATES, vec![keys, times, name.into(), request.claim.into()]);
+        }
+        let keys = StoreValue::array(&plan.grants, |grant| &grant.key[..]);
+        let ranges = [keys.clone(), keys, StoreValue::array(&plan.grants, |grant| i64::from(grant.count))];
+        let [rows] = self.transact(request.claim(transaction, self.database.dialect(), ranges, name)).await?;
+        Ok(claimed(rows))
+    }
+
+    /// Sets the limits of one key, which are JSON or an empty string.
+    pub async fn set_key_limits(&self, group: &str, key: &[u8], limits: &str) -> Result<(), StoreError> {
+        const SET: &str = "INSERT INTO outpost_queue_keys (name, key, next_us, limits) VALUES ($1, $2, 0, $3) \
+                           ON CONFLICT (name, key) DO UPDATE SET limits = $3";
+        let values = vec![group.into(), key.into(), limits.into()];
+        let [] = self.transact(SqlTransaction::default().write(SET, values)).await?;
+        Ok(())
+    }
+
+    /// Forgets the keys that have no limits of their own, and whose earlier jobs don't affect their rate any more.
+    pub async fn forget_idle_keys(&self, now: Timestamp) -> Result<(), StoreError> {
+        const FORGET: &str = "DELETE FROM outpost_queue_keys WHERE limits = '' AND next_us / 1000 < $1";
+        let [] = self.transact(SqlTransaction::default().write(FORGET, vec![now.into()])).await?;
+        Ok(())
+    }
+}

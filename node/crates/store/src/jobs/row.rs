@@ -1,0 +1,231 @@
+//! The rows of the jobs table, and changes to them. This module performs no I/O.
+
+use bytes::Bytes;
+use outpost_proto::{
+    admin::v1::JobAttempt,
+    delivery::{Attempts, JobState},
+    id::Timestamp,
+};
+use prost::Message;
+
+use crate::engine::{Columns, StoreValue};
+
+/// The columns that [`JobRow::read`] expects.
+macro_rules! job_columns {
+    () => {
+        "id, nonce, priority, created_ms, due_ms, deadline_ms, queue, key, sender, sender_key, receiver_key, reply_to, \
+         payload, number, state, mark, claim, node, since_ms, history, attempts, outcome"
+    };
+}
+pub(crate) use job_columns;
+
+/// The part of a job that no statement looks into. The tags must never change.
+#[derive(Clone, PartialEq, Message)]
+pub struct JobPayload {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub request: Bytes,
+    /// The `traceparent` and `tracestate` headers, if present, separated by a space.
+    #[prost(string, tag = "2")]
+    pub trace: String,
+    /// The identity of the entity that awaits the reply.
+    #[prost(fixed64, optional, tag = "3")]
+    pub sender_identity: Option<u64>,
+    /// See [`OutboxEntry::transactional_since`](crate::entry::OutboxEntry::transactional_since).
+    #[prost(uint64, optional, tag = "4")]
+    pub transactional_since: Option<u64>,
+    /// The expression and time zone of a cron job.
+    #[prost(string, tag = "5")]
+    pub cron: String,
+}
+
+/// The attempts of a job, as its users see them. The tags must never change.
+#[derive(Clone, PartialEq, Message)]
+pub struct AttemptLog {
+    #[prost(message, repeated, tag = "1")]
+    pub attempts: Vec<JobAttempt>,
+}
+
+/// The fields of a job that are set when it is enqueued.
+#[derive(Debug, Clone, Default)]
+pub struct NewJob {
+    pub id: String,
+    /// Random value that distinguishes the job from earlier ones with the same ID.
+    pub nonce: i64,
+    pub priority: i32,
+    pub created_at: Timestamp,
+    /// Time at which a scheduled job is due, or at which any other job entered its state.
+    pub due_at: Timestamp,
+    pub deadline: Option<Timestamp>,
+    /// Path of the method, or the ID of a cron job.
+    pub queue: String,
+    /// The key that the job's queue has derived from the request.
+    pub key: Vec<u8>,
+    /// Name of the module that enqueued the job.
+    pub sender: String,
+    /// Key of the entity that enqueued the job, if any.
+    pub sender_key: Vec<u8>,
+    /// The key that the call is routed by, if any.
+    pub receiver_key: Vec<u8>,
+    /// Path of the sender's method that receives the outcome. Empty if the job has no reply.
+    pub reply_to: String,
+    pub payload: JobPayload,
+}
+
+impl NewJob {
+    /// The start of a statement that inserts [`NewJob::values`].
+    pub const INSERT: &str = "INSERT INTO outpost_jobs (id, nonce, priority, created_ms, due_ms, deadline_ms, state, \
+                              queue, key, sender, sender_key, receiver_key, reply_to, payload, since_ms)";
+
+    pub fn initial_state(&self) -> JobState {
+        if self.due_at > self.created_at { JobState::Scheduled } else { JobState::Ready }
+    }
+
+    pub fn encoded_payload(&self) -> Vec<u8> {
+        self.payload.encode_to_vec()
+    }
+
+    pub fn values(&self) -> [StoreValue; 15] {
+        [
+            self.id.as_str().into(),
+            self.nonce.into(),
+            i64::from(self.priority).into(),
+            self.created_at.into(),
+            self.due_at.into(),
+            self.deadline.unwrap_or_default().into(),
+            self.initial_state().as_str().into(),
+            self.queue.as_str().into(),
+            self.key[..].into(),
+            self.sender.as_str().into(),
+            self.sender_key[..].into(),
+            self.receiver_key[..].into(),
+            self.reply_to.as_str().into(),
+            StoreValue::Bytes(self.encoded_payload()),
+            self.due_at.into(),
+        ]
+    }
+
+    /// Returns the approximate size of the job in bytes.
+    pub fn size(&self) -> usize {
+        size_of::<Self>() + self.payload.encoded_len()
+    }
+}
+
+/// A decision about an unfinished job that was made by somebody other than its attempt. The first one stands.
+///
+/// The discriminants are stored in the `mark` column.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum JobMark {
+    None = 0,
+    /// The job was cancelled. This also sets its deadline to the distant past, where a sweep finds it.
+    Cancelled = 1,
+    /// A durable entity has committed the job's change, along with its outcome (INV-13, INV-26).
+    Applied = 2,
+}
+
+impl JobMark {
+    pub(crate) fn read(row: &mut Columns) -> Self {
+        match row.number() {
+            1 => Self::Cancelled,
+            2 => Self::Applied,
+            _ => Self::None,
+        }
+    }
+}
+
+/// A job as it is stored.
+#[derive(Debug, Clone)]
+pub struct JobRow {
+    pub job: NewJob,
+    /// Position of the job in the order of insertion.
+    pub number: i64,
+    pub state: JobState,
+    pub mark: JobMark,
+    /// Random number that identifies the latest attempt.
+    pub claim: i64,
+    /// Name of the node that made the latest attempt.
+    pub node: String,
+    /// Time from which the job counts as overdue.
+    pub since: Timestamp,
+    /// The retry state, without the running attempt.
+    pub history: Attempts,
+    pub log: AttemptLog,
+    /// The encoded reply, if the job has one and is marked as applied.
+    pub outcome: Vec<u8>,
+}
+
+impl JobRow {
+    pub(crate) fn read(mut row: Columns) -> Self {
+        let job = NewJob {
+            id: row.text(),
+            nonce: row.number(),
+            priority: row.number() as i32,
+            created_at: row.time(),
+            due_at: row.time(),
+            deadline: Some(row.time()).filter(|deadline| *deadline > Timestamp::MIN),
+            queue: row.text(),
+            key: row.bytes(),
+            sender: row.text(),
+            sender_key: row.bytes(),
+            receiver_key: row.bytes(),
+            reply_to: row.text(),
+            payload: JobPayload::decode(Bytes::from(row.bytes())).unwrap_or_default(),
+        };
+        Self {
+            job,
+            number: row.number(),
+            state: read_state(&mut row),
+            mark: JobMark::read(&mut row),
+            claim: row.number(),
+            node: row.text(),
+            since: row.time(),
+            history: Attempts::decode(&*row.bytes()).unwrap_or_default(),
+            log: AttemptLog::decode(&*row.bytes()).unwrap_or_default(),
+            outcome: row.bytes(),
+        }
+    }
+
+    /// Returns an update that applies if the job is still as it is here, and that changes nothing yet.
+    pub fn to_update(&self) -> JobUpdate {
+        JobUpdate {
+            id: self.job.id.clone(),
+            claim: self.claim,
+            from: self.state,
+            mark: self.mark,
+            state: self.state,
+            due_at: self.job.due_at,
+            since: self.since,
+            deadline: self.job.deadline,
+            expires_at: None,
+            holds_key: false,
+            history: self.history.clone(),
+            log: self.log.clone(),
+            reply: None,
+        }
+    }
+}
+
+/// Reads a state. One that only a newer version knows is treated as a dead letter, which this version leaves alone.
+pub(crate) fn read_state(row: &mut Columns) -> JobState {
+    JobState::from_name(&row.text()).unwrap_or(JobState::DeadLetter)
+}
+
+/// A change to a job, which has no effect unless the job has the given claim, state and mark. It clears the mark.
+#[derive(Debug, Clone)]
+pub struct JobUpdate {
+    pub id: String,
+    pub claim: i64,
+    pub from: JobState,
+    pub mark: JobMark,
+    pub state: JobState,
+    pub due_at: Timestamp,
+    pub since: Timestamp,
+    pub deadline: Option<Timestamp>,
+    /// Time at which the job is deleted. This must be set if and only if the new state is a finished one.
+    pub expires_at: Option<Timestamp>,
+    /// Whether other jobs with the same queue and key have to wait until this one is ready again or has finished.
+    pub holds_key: bool,
+    pub history: Attempts,
+    pub log: AttemptLog,
+    /// The job that delivers the reply, which is enqueued if and only if the update applies (INV-25).
+    pub reply: Option<NewJob>,
+}

@@ -1,0 +1,294 @@
+//! Finds jobs by something other than their ID, and deletes them.
+
+use std::ops::Range;
+
+use outpost_proto::{
+    delivery::{JOBS_MODULE, JobState},
+    id::Timestamp,
+};
+
+use super::{
+    output::OutputId,
+    row::{JobMark, JobRow, job_columns, read_state},
+};
+use crate::{
+    database::StoreDatabase,
+    engine::{Columns, SqlTransaction, StoreError, StoreValue},
+    node_store::NodeStore,
+    range_read::prefix_end,
+};
+
+/// Maximum number of jobs that a scan returns at once, if it only reads their keys.
+const KEYS_PAGE: i64 = 2000;
+/// Maximum number of expired jobs that a sweep returns.
+pub const EXPIRED_PAGE: usize = 100;
+
+/// The number of a queue's jobs that are in one of the unfinished states.
+#[derive(Debug, Clone)]
+pub struct StateCount {
+    pub queue: String,
+    pub state: JobState,
+    pub jobs: u64,
+    pub first_due: Timestamp,
+    /// The earliest time from which one of the jobs counts as overdue.
+    pub since: Timestamp,
+    /// The error of one of the jobs, if any has failed.
+    pub error: String,
+}
+
+/// A running job, without its contents.
+#[derive(Debug)]
+pub struct ClaimedJob {
+    pub id: String,
+    pub claim: i64,
+    pub mark: JobMark,
+    pub node: String,
+    pub generation: u64,
+    pub claimed_at: Timestamp,
+}
+
+/// The jobs that a node may have to end or release.
+#[derive(Debug)]
+pub struct JobSweep {
+    pub running: Vec<ClaimedJob>,
+    /// Some of the jobs that are not running, and have been cancelled or have missed their deadline.
+    pub expired: Vec<JobRow>,
+    pub next_deadline: Option<Timestamp>,
+}
+
+/// Selects the jobs of a queue that an operator's command applies to.
+#[derive(Debug)]
+pub struct JobFilter<'a> {
+    pub queue: &'a str,
+    /// One of the unfinished states.
+    pub state: JobState,
+    /// The key of the jobs or of their sender, or an empty slice.
+    pub key: &'a [u8],
+    pub only_failed: bool,
+}
+
+/// The identity of a job, and the keys that tie it to a tenant.
+#[derive(Debug)]
+pub struct JobKeys {
+    pub id: String,
+    pub nonce: i64,
+    pub created_at: Timestamp,
+    pub key: Vec<u8>,
+    pub sender_key: Vec<u8>,
+    pub receiver_key: Vec<u8>,
+    pub has_reply: bool,
+    pub is_finished: bool,
+}
+
+macro_rules! job_keys {
+    ($selection:literal) => {
+        concat!(
+            "SELECT id, nonce, created_ms, key, sender_key, receiver_key, reply_to, expires_ms FROM outpost_jobs WHERE ",
+            $selection
+        )
+    };
+}
+
+impl JobKeys {
+    fn read(mut row: Columns) -> Self {
+        Self {
+            id: row.text(),
+            nonce: row.number(),
+            created_at: row.time(),
+            key: row.bytes(),
+            sender_key: row.bytes(),
+            receiver_key: row.bytes(),
+            has_reply: !row.bytes().is_empty(),
+            is_finished: row.number() > 0,
+        }
+    }
+}
+
+/// Returns the statement for the jobs in an unfinished state. The state is a literal, so that its index applies.
+macro_rules! by_state {
+    ($state:expr, $columns:expr, $selection:literal, $ready_order:literal, $other_order:literal) => {{
+        macro_rules! read {
+            ($name:literal, $order:literal) => {
+                concat!("SELECT ", $columns, " FROM outpost_jobs WHERE state = '", $name, "' AND ", $selection, $order)
+            };
+        }
+        match $state {
+            JobState::Ready => read!("ready", $ready_order),
+            JobState::Scheduled => read!("scheduled", $other_order),
+            JobState::Running => read!("running", $other_order),
+            _ => read!("dead-letter", $other_order),
+        }
+    }};
+}
+
+impl NodeStore {
+    /// Counts the unfinished jobs. This reads all of them.
+    pub async fn count_jobs(&self) -> Result<Vec<StateCount>, StoreError> {
+        // A job is not overdue while another one holds its key. If that one is in trouble, it is reported itself.
+        const COUNT: &str = "SELECT queue, state, count(*), min(due_ms), min(CASE \
+                 WHEN (queue, key) IN (SELECT queue, key FROM outpost_jobs WHERE holds_key = 1) \
+                 THEN 9223372036854775807 ELSE since_ms \
+             END), max(error) FROM outpost_jobs WHERE state = 'ready' GROUP BY queue, state \
+             UNION ALL SELECT queue, state, count(*), min(due_ms), min(since_ms), max(error) FROM outpost_jobs \
+             WHERE state = 'scheduled' OR state = 'running' OR state = 'dead-letter' GROUP BY state, queue";
+        let [rows] = self.transact(SqlTransaction::default().read(COUNT, Vec::new())).await?;
+        let counts = rows.into_iter().map(|mut row| StateCount {
+            queue: row.text(),
+            state: read_state(&mut row),
+            jobs: row.number().cast_unsigned(),
+            first_due: row.time(),
+            since: row.time(),
+            error: row.text(),
+        });
+        Ok(counts.collect())
+    }
+
+    /// Returns the ID of a job that the other jobs with its queue and key have to wait for, if there is one.
+    pub async fn key_holder(&self, queue: &str, key: &[u8]) -> Result<Option<String>, StoreError> {
+        const READ: &str = "SELECT id FROM outpost_jobs WHERE holds_key = 1 AND queue = $1 AND key = $2 LIMIT 1";
+        let [mut rows] = self.transact(SqlTransaction::default().read(READ, vec![queue.into(), key.into()])).await?;
+        Ok(rows.pop().map(|mut row| row.text()))
+    }
+
+    pub async fn sweep_jobs(&self, now: Timestamp) -> Result<JobSweep, StoreError> {
+        const RUNNING: &str =
+            "SELECT id, claim, mark, node, generation, due_ms FROM outpost_jobs WHERE state = 'running'";
+        const EXPIRED: &str = concat!(
+            "SELECT ",
+            job_columns!(),
+            " FROM outpost_jobs WHERE deadline_ms > 0 AND deadline_ms <= $1 AND state <> 'running' \
+             ORDER BY deadline_ms LIMIT $2"
+        );
+        const NEXT_DEADLINE: &str = "SELECT deadline_ms FROM outpost_jobs WHERE deadline_ms > 0 AND deadline_ms > $1 ORDER BY deadline_ms LIMIT 1";
+        let transaction = SqlTransaction::default()
+            .read(RUNNING, Vec::new())
+            .read(EXPIRED, vec![now.into(), (EXPIRED_PAGE as i64).into()])
+            .read(NEXT_DEADLINE, vec![now.into()]);
+        let [running, expired, mut next_deadline] = self.transact(transaction).await?;
+        let running = running.into_iter().map(|mut row| ClaimedJob {
+            id: row.text(),
+            claim: row.number(),
+            mark: JobMark::read(&mut row),
+            node: row.text(),
+            generation: row.number().cast_unsigned(),
+            claimed_at: row.time(),
+        });
+        Ok(JobSweep {
+            running: running.collect(),
+            expired: expired.into_iter().map(JobRow::read).collect(),
+            next_deadline: next_deadline.pop().map(|mut row| row.time()),
+        })
+    }
+
+    /// Returns the IDs of all jobs that match a filter, other than those that are about to end.
+    pub async fn find_jobs(&self, filter: &JobFilter<'_>) -> Result<Vec<String>, StoreError> {
+        let read = by_state!(
+            filter.state,
+            "id",
+            "queue = $1 AND (length($2) = 0 OR key = $2 OR sender_key = $2) AND length(error) >= $3 AND mark <> 1",
+            "",
+            ""
+        );
+        let values = vec![filter.queue.into(), filter.key.into(), i64::from(filter.only_failed).into()];
+        let [rows] = self.transact(SqlTransaction::default().read(read, values)).await?;
+        Ok(rows.into_iter().map(|mut row| row.text()).collect())
+    }
+
+    /// Returns the finished jobs that are kept the longest, optionally only those in one state and queue.
+    pub async fn finished_jobs(
+        &self,
+        state: Option<JobState>,
+        queue: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<JobRow>, StoreError> {
+        const READ: &str = concat!(
+            "SELECT ",
+            job_columns!(),
+            " FROM outpost_jobs WHERE expires_ms > 0 AND ($1 = '' OR state = $1) AND ($2 = '' OR queue = $2) \
+             ORDER BY expires_ms DESC LIMIT $3"
+        );
+        let state = state.map_or("", JobState::as_str);
+        let values = vec![state.into(), queue.unwrap_or_default().into(), (limit as i64).into()];
+        let [rows] = self.transact(SqlTransaction::default().read(READ, values)).await?;
+        Ok(rows.into_iter().map(JobRow::read).collect())
+    }
+
+    /// Returns some of the finished jobs whose retention has ended.
+    pub async fn expired_jobs(&self, now: Timestamp) -> Result<Vec<JobKeys>, StoreError> {
+        const READ: &str = job_keys!("expires_ms > 0 AND expires_ms <= $1 ORDER BY expires_ms LIMIT $2");
+        self.job_keys(READ, vec![now.into(), KEYS_PAGE.into()]).await
+    }
+
+    /// Returns the next few jobs whose IDs follow `after`.
+    pub async fn jobs_after(&self, after: &str) -> Result<Vec<JobKeys>, StoreError> {
+        self.job_keys(job_keys!("id > $1 ORDER BY id LIMIT $2"), vec![after.into(), KEYS_PAGE.into()]).await
+    }
+
+    /// Deletes the unfinished jobs that a range of a module's entities has enqueued, and returns their number.
+    pub async fn delete_sent_jobs(&self, module: &str, keys: &Range<Vec<u8>>) -> Result<u64, StoreError> {
+        const READ: &str = job_keys!(
+            "length(sender_key) > 0 AND expires_ms = 0 AND sender = $1 AND sender_key >= $2 AND sender_key < $3 LIMIT $4"
+        );
+        let mut total = 0;
+        loop {
+            let values = vec![module.into(), keys.start[..].into(), keys.end[..].into(), KEYS_PAGE.into()];
+            let jobs = self.job_keys(READ, values).await?;
+            if jobs.is_empty() {
+                return Ok(total);
+            }
+            total += jobs.len() as u64;
+            self.delete_jobs(&jobs).await?;
+        }
+    }
+
+    async fn job_keys(&self, read: &'static str, values: Vec<StoreValue>) -> Result<Vec<JobKeys>, StoreError> {
+        let [rows] = self.transact(SqlTransaction::default().read(read, values)).await?;
+        Ok(rows.into_iter().map(JobKeys::read).collect())
+    }
+
+    /// Deletes jobs, and detaches their output so that it is removed in the background.
+    pub async fn delete_jobs(&self, jobs: &[JobKeys]) -> Result<(), StoreError> {
+        const DELETE: &str = "WITH batch (_id, _nonce) AS (SELECT * FROM unnest($1, $2)) \
+             DELETE FROM outpost_jobs WHERE ctid = ANY (ARRAY( \
+                 SELECT (SELECT ctid FROM outpost_jobs WHERE id = _id AND nonce = _nonce FOR UPDATE) FROM batch \
+             ))";
+        const DETACH: &str = "UPDATE outpost_collections SET key = NULL WHERE id = ANY ($1) AND module || '' = $2";
+        if jobs.is_empty() {
+            return Ok(());
+        }
+        let ids = vec![StoreValue::array(jobs, |job| job.id.as_str()), StoreValue::array(jobs, |job| job.nonce)];
+        let outputs = StoreValue::array(jobs, |job| OutputId::new(job.created_at, job.nonce));
+        let transaction = SqlTransaction::default().write(DELETE, ids).write(DETACH, vec![outputs, JOBS_MODULE.into()]);
+        let [] = self.transact(transaction).await?;
+        Ok(())
+    }
+
+    /// Deletes the limits and the rate state of the queue keys that start with a prefix.
+    pub async fn delete_queue_keys(&self, prefix: &[u8]) -> Result<(), StoreError> {
+        const DELETE: &str = "DELETE FROM outpost_queue_keys WHERE key >= $1 AND key < $2";
+        let values = vec![prefix.into(), StoreValue::Bytes(prefix_end(prefix))];
+        let [] = self.transact(SqlTransaction::default().write(DELETE, values)).await?;
+        Ok(())
+    }
+}
+
+impl StoreDatabase {
+    /// Returns the first jobs in an unfinished state, optionally only those in one queue.
+    pub async fn unfinished_jobs(
+        &self,
+        state: JobState,
+        queue: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<JobRow>, StoreError> {
+        let read = by_state!(
+            state,
+            job_columns!(),
+            "queue BETWEEN $1 AND $2",
+            " ORDER BY queue, key, priority DESC, number LIMIT $3",
+            " ORDER BY queue, due_ms LIMIT $3"
+        );
+        // The names of queues start with a slash or a letter.
+        let values = vec![queue.unwrap_or("").into(), queue.unwrap_or("~").into(), (limit as i64).into()];
+        Ok(self.query(read, values).await?.into_iter().map(JobRow::read).collect())
+    }
+}

@@ -1,0 +1,158 @@
+//! Enqueues, reads and changes jobs by their IDs.
+
+use std::sync::Arc;
+
+use indexmap::{IndexMap, IndexSet};
+use outpost_proto::id::Timestamp;
+use prost::Message as _;
+
+use super::row::{JobPayload, JobRow, JobUpdate, NewJob, job_columns};
+use crate::{
+    batch::WriteRequest,
+    engine::{SqlTransaction, StoreError, StoreValue},
+    node_store::NodeStore,
+    queue::GroupResults,
+};
+
+/// The lock keeps the job as it is until the statement that updates it.
+const INSERT_REPLIES: &str = "WITH batch (_id, _nonce, _priority, _created_ms, _due_ms, _deadline_ms, _state, _queue, _key, \
+         _sender, _sender_key, _receiver_key, _reply_to, _payload, _since_ms, _job, _claim, _from, _mark) AS ( \
+         SELECT * FROM unnest($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19) \
+     ) \
+     INSERT INTO outpost_jobs (id, nonce, priority, created_ms, due_ms, deadline_ms, state, queue, key, sender, \
+         sender_key, receiver_key, reply_to, payload, since_ms) \
+     SELECT _id, _nonce, _priority, _created_ms, _due_ms, _deadline_ms, _state, _queue, _key, _sender, _sender_key, \
+         _receiver_key, _reply_to, _payload, _since_ms FROM batch \
+     WHERE (SELECT 1 FROM outpost_jobs WHERE id = _job AND claim = _claim AND state = _from AND mark = _mark FOR UPDATE) = 1 \
+     ON CONFLICT DO NOTHING";
+
+/// With a join on the ID, the planner could scan an entire index of a table that it believes to be empty.
+const UPDATE: &str = "WITH batch (_id, _claim, _from, _mark, _state, _due_ms, _since_ms, _deadline_ms, _expires_ms, \
+         _holds_key, _error, _history, _attempts) AS ( \
+         SELECT * FROM unnest($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13) \
+     ) \
+     UPDATE outpost_jobs SET state = _state, due_ms = _due_ms, since_ms = _since_ms, deadline_ms = _deadline_ms, \
+         expires_ms = _expires_ms, holds_key = _holds_key, error = _error, history = _history, attempts = _attempts, \
+         mark = 0 \
+     FROM batch WHERE outpost_jobs.ctid = (SELECT job.ctid FROM outpost_jobs AS job WHERE job.id = _id) \
+         AND claim = _claim AND state = _from AND mark = _mark \
+     RETURNING id";
+
+impl JobUpdate {
+    fn condition(&self) -> [StoreValue; 4] {
+        [self.id.as_str().into(), self.claim.into(), self.from.as_str().into(), (self.mark as i64).into()]
+    }
+
+    fn values(&self) -> impl Iterator<Item = StoreValue> {
+        self.condition().into_iter().chain([
+            self.state.as_str().into(),
+            self.due_at.into(),
+            self.since.into(),
+            self.deadline.unwrap_or_default().into(),
+            self.expires_at.unwrap_or_default().into(),
+            i64::from(self.holds_key).into(),
+            // PostgreSQL rejects this character in text.
+            StoreValue::Text(self.history.error.replace('\0', "")),
+            StoreValue::Bytes(self.history.encode_to_vec()),
+            StoreValue::Bytes(self.log.encode_to_vec()),
+        ])
+    }
+}
+
+/// Turns the rows of a batch into one array for each column.
+pub(super) fn transpose<R: IntoIterator<Item = StoreValue>>(rows: impl IntoIterator<Item = R>) -> Vec<StoreValue> {
+    let mut columns: Vec<Vec<StoreValue>> = Vec::new();
+    for row in rows {
+        for (index, value) in row.into_iter().enumerate() {
+            if index == columns.len() {
+                columns.push(Vec::new());
+            }
+            columns[index].push(value);
+        }
+    }
+    columns.into_iter().map(StoreValue::Array).collect()
+}
+
+impl NodeStore {
+    /// Inserts a job, unless its ID is in use.
+    ///
+    /// If this returns [`StoreError::Unavailable`] or the future is dropped, the outcome is unknown.
+    pub async fn enqueue(&self, job: Arc<NewJob>) -> Result<(), StoreError> {
+        self.demand();
+        let bytes = job.size();
+        self.commits.submit(WriteRequest { job: Some(job), ..WriteRequest::default() }, bytes).await.map(drop)
+    }
+
+    /// Reads a job. This method is cancel safe.
+    pub async fn job(&self, id: &str) -> Result<Option<JobRow>, StoreError> {
+        if id.contains('\0') {
+            return Ok(None);
+        }
+        self.demand();
+        self.job_lookups.submit(id.to_owned(), 0).await
+    }
+
+    /// Submits an update. Returns `false` if it didn't apply, or if only an earlier try with an unknown outcome did.
+    pub async fn update_job(&self, update: Arc<JobUpdate>) -> Result<bool, StoreError> {
+        let bytes = update.reply.as_ref().map_or(0, NewJob::size);
+        self.job_updates.submit(update, bytes).await
+    }
+
+    /// Marks unfinished jobs as cancelled, and returns the number of those that had no mark yet.
+    pub async fn cancel_jobs(&self, ids: &[String]) -> Result<usize, StoreError> {
+        const CANCEL: &str = "UPDATE outpost_jobs SET mark = 1, deadline_ms = 1 \
+                              WHERE id = ANY ($1) AND mark = 0 AND expires_ms = 0 RETURNING id";
+        let values = vec![StoreValue::array(ids, String::as_str)];
+        let [cancelled] = self.transact(SqlTransaction::default().write(CANCEL, values)).await?;
+        Ok(cancelled.len())
+    }
+
+    /// Makes scheduled jobs and dead letters ready, and returns their number. Dead letters get all their attempts back.
+    pub async fn retry_jobs(&self, ids: &[String], now: Timestamp) -> Result<usize, StoreError> {
+        const RETRY: &str = "UPDATE outpost_jobs SET state = 'ready', due_ms = $2, since_ms = $2, holds_key = 0, \
+                 history = CASE WHEN state = 'dead-letter' THEN $3 ELSE history END \
+             WHERE id = ANY ($1) AND mark <> 1 AND state || '' IN ('scheduled', 'dead-letter') RETURNING id";
+        let values = vec![StoreValue::array(ids, String::as_str), now.into(), StoreValue::Bytes(Vec::new())];
+        let [retried] = self.transact(SqlTransaction::default().write(RETRY, values)).await?;
+        Ok(retried.len())
+    }
+
+    /// Replaces the schedule of a cron job, unless it is running.
+    pub async fn reschedule_job(&self, id: &str, payload: &JobPayload, due_at: Timestamp) -> Result<(), StoreError> {
+        const RESCHEDULE: &str =
+            "UPDATE outpost_jobs SET payload = $2, due_ms = $3, since_ms = $3 WHERE id = $1 AND state <> 'running'";
+        let values = vec![id.into(), StoreValue::Bytes(payload.encode_to_vec()), due_at.into()];
+        let [] = self.transact(SqlTransaction::default().write(RESCHEDULE, values)).await?;
+        Ok(())
+    }
+
+    pub(crate) async fn look_up_jobs(&self, ids: Vec<String>) -> GroupResults<Option<JobRow>> {
+        const READ: &str = concat!("SELECT ", job_columns!(), " FROM outpost_jobs WHERE id = ANY ($1)");
+        let values = vec![StoreValue::array(&ids, String::as_str)];
+        let [rows] = self.transact(SqlTransaction::default().read(READ, values)).await?;
+        let found: IndexMap<_, _> = rows.into_iter().map(JobRow::read).map(|row| (row.job.id.clone(), row)).collect();
+        Ok(ids.iter().map(|id| Ok(found.get(id).cloned())).collect())
+    }
+
+    pub(crate) async fn apply_job_updates(&self, updates: Vec<Arc<JobUpdate>>) -> GroupResults<bool> {
+        // If two updates of a job applied together, its reply could come from one and its state from the other.
+        let mut first_updates: IndexMap<&str, &Arc<JobUpdate>> = IndexMap::with_capacity(updates.len());
+        for update in &updates {
+            first_updates.entry(&update.id).or_insert(update);
+        }
+        let mut replies = Vec::new();
+        for update in first_updates.values() {
+            if let Some(reply) = &update.reply {
+                replies.push(reply.values().into_iter().chain(update.condition()));
+            }
+        }
+        let mut transaction = SqlTransaction::default();
+        if !replies.is_empty() {
+            transaction = transaction.write(INSERT_REPLIES, transpose(replies));
+        }
+        let values = transpose(first_updates.values().map(|update| update.values()));
+        let [rows] = self.transact(transaction.write(UPDATE, values)).await?;
+        let mut applied: IndexSet<String> = rows.into_iter().map(|mut row| row.text()).collect();
+        Ok(updates.iter().map(|update| Ok(applied.swap_remove(&update.id))).collect())
+    }
+}
