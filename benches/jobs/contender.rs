@@ -14,7 +14,10 @@ use crate::{
 
 /// Environment variable that makes this executable run a node. Its value is the number of shards.
 pub(crate) const NODE_VARIABLE: &str = "BENCH_NODE";
-pub(crate) const OUTBOX_TABLE: &str = "outpost_outbox";
+/// The rows of Outpost's unfinished calls and jobs. The conditions match the indexes of the jobs table.
+pub(crate) const UNFINISHED_ROWS: &str = "(SELECT FROM outpost_outbox \
+    UNION ALL SELECT FROM outpost_jobs WHERE state = 'ready' \
+    UNION ALL SELECT FROM outpost_jobs WHERE state = 'running') AS unfinished";
 
 /// The way in which a contender's methods are addressed.
 #[derive(Clone, Copy)]
@@ -50,7 +53,7 @@ impl Contender {
             api: Api::Driver,
             _processes: Box::new(fleet),
             database: Some(database),
-            queue_table: Some(OUTBOX_TABLE),
+            queue_table: Some(UNFINISHED_ROWS),
         }
     }
 

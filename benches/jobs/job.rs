@@ -50,7 +50,11 @@ pub(crate) async fn run(options: &Options) {
             entry.drain.push(per_second);
         }
     }
-    print(&format!("drain a backlog of {}", options.backlog), entries.iter().map(|entry| &entry.drain), Target::None);
+    print(
+        &format!("drain a backlog of {}", options.backlog),
+        entries.iter().map(|entry| &entry.drain),
+        Target::AtLeast(1.2),
+    );
 }
 
 /// Compares the first series, which is Outpost's, with the fastest of the others.
@@ -83,7 +87,7 @@ impl Entry {
         self.finish(jobs, started_at).await
     }
 
-    /// Waits until the jobs have run and have been deleted, and returns their throughput.
+    /// Waits until the jobs have run and their results have been committed, and returns their throughput.
     async fn finish(&mut self, jobs: u32, started_at: Instant) -> f64 {
         let name = self.contender.name;
         self.jobs += jobs;

@@ -8,9 +8,11 @@ const HELP: &str = "\
 Usage: cargo bench -p outpost-benches --bench jobs -- [OPTIONS] [SCENARIO]...
 
 Scenarios (default: all):
-  saga  Sagas with three steps vs. Restate and DBOS
-  job   Enqueuing and running jobs, and draining a backlog, vs. graphile-worker
-  rate  Accuracy of a limit of 100 calls per second on three nodes, while modules move
+  saga    Sagas with three steps vs. Restate and DBOS
+  job     Enqueuing and running jobs, and draining a backlog, vs. graphile-worker
+  rate    Accuracy of a limit of 100 calls per second on three nodes, while modules move
+  deploy  Attempts for each long job through a move, a join, a scale-in and a rolling upgrade
+  stream  Delay of the chunks that 1,000 jobs stream to their followers
 
 Options:
   --seconds N       Duration of each round [default: 2]
@@ -19,7 +21,8 @@ Options:
   --callers N       Number of concurrent sagas or producers [default: 256]
   --backlog N       Number of calls in a backlog [default: 100000]
   --shards N        Number of shards in each module of the saga [default: 16]
-  --rate-seconds N  Duration of `rate` [default: 30]
+  --job-seconds N   Duration of `rate`, and of each job in `deploy` and `stream` [default: 30]
+  --streams N       Number of jobs in `stream` [default: 1000]
   --no-peers        Only measure Outpost
   --help            Print help
 
@@ -30,16 +33,20 @@ pub(crate) enum Scenario {
     Saga,
     Job,
     Rate,
+    Deploy,
+    Stream,
 }
 
 impl Scenario {
-    const ALL: [Self; 3] = [Self::Saga, Self::Job, Self::Rate];
+    const ALL: [Self; 5] = [Self::Saga, Self::Job, Self::Rate, Self::Deploy, Self::Stream];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Saga => "saga",
             Self::Job => "job",
             Self::Rate => "rate",
+            Self::Deploy => "deploy",
+            Self::Stream => "stream",
         }
     }
 }
@@ -53,7 +60,8 @@ pub(crate) struct Options {
     pub(crate) callers: usize,
     pub(crate) backlog: u32,
     pub(crate) shards: u16,
-    pub(crate) rate_time: Duration,
+    pub(crate) job_time: Duration,
+    pub(crate) streams: u32,
     pub(crate) has_peers: bool,
 }
 
@@ -67,7 +75,8 @@ impl Options {
             callers: 256,
             backlog: 100_000,
             shards: 16,
-            rate_time: Duration::from_secs(30),
+            job_time: Duration::from_secs(30),
+            streams: 1000,
             has_peers: true,
         };
         while let Some(arg) = args.next() {
@@ -79,7 +88,8 @@ impl Options {
                 "--callers" => options.callers = value(&arg, args.next()),
                 "--backlog" => options.backlog = value(&arg, args.next()),
                 "--shards" => options.shards = value(&arg, args.next()),
-                "--rate-seconds" => options.rate_time = Duration::from_secs_f64(value(&arg, args.next())),
+                "--job-seconds" => options.job_time = Duration::from_secs_f64(value(&arg, args.next())),
+                "--streams" => options.streams = value(&arg, args.next()),
                 "--no-peers" => options.has_peers = false,
                 "--help" => {
                     println!("{HELP}");

@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 
 use crate::{
     cli::usage_error,
-    contender::OUTBOX_TABLE,
+    contender::UNFINISHED_ROWS,
     database::Database,
     options::Options,
     ratio::{print_value, verdict},
@@ -33,13 +33,13 @@ const SENDER_SHARDS: u16 = 4;
 /// Number of entities that the backlog is spread across.
 const SENDERS: u32 = 100;
 /// The modules that are moved, in turn.
-const MOVED: [&str; 6] = ["senders/0", "limited", "senders/1", "outpost-queues", "senders/2", "senders/3"];
+const MOVED: [&str; 6] = ["senders/0", "limited", "senders/1", "limited", "senders/2", "senders/3"];
 const MOVE_INTERVAL: Duration = Duration::from_secs(1);
 const SECOND: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(options: &Options) {
-    if f64::from(options.backlog) < 2.0 * f64::from(LIMIT) * options.rate_time.as_secs_f64() {
-        usage_error("the backlog would run out during `rate`; increase `--backlog` or reduce `--rate-seconds`");
+    if f64::from(options.backlog) < 2.0 * f64::from(LIMIT) * options.job_time.as_secs_f64() {
+        usage_error("the backlog would run out during `rate`; increase `--backlog` or reduce `--job-seconds`");
     }
     let database = Database::start().await;
     let receiver = Receiver::default();
@@ -54,16 +54,16 @@ pub(crate) async fn run(options: &Options) {
     }
 
     let started_at = Instant::now();
-    let ends_at = started_at + options.rate_time;
+    let ends_at = started_at + options.job_time;
     let moves = move_until(&cluster, ends_at).await;
-    let pending = database.count_rows(OUTBOX_TABLE).await;
+    let pending = database.count_rows(UNFINISHED_ROWS).await;
     let mut arrivals = receiver.arrivals.lock().expect("the lock is never poisoned").clone();
     arrivals.sort_unstable();
     assert!(pending > 0, "expected the backlog to last until the end");
     assert!(pending + arrivals.len() as u32 >= calls * SENDERS, "expected every call to be pending or delivered");
 
     let measured = arrivals.iter().filter(|at| (started_at..ends_at).contains(at)).count();
-    let mean = measured as f64 / options.rate_time.as_secs_f64();
+    let mean = measured as f64 / options.job_time.as_secs_f64();
     let is_accurate = (mean / f64::from(LIMIT) - 1.0).abs() <= TOLERANCE;
     let work = format!("mean rate, backlog of {}, {moves} moves", calls * SENDERS);
     print_value("rate", &work, &format!("{mean:.1} calls/s"), &format!("{LIMIT}, within 5%"), verdict(is_accurate));
