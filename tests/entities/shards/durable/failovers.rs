@@ -111,6 +111,9 @@ async fn restore_that_forgets_a_stopped_node_reports_a_possible_loss(engine: Eng
     let (mut cluster, ..) = start(engine.mortal_nodes(1), PLAIN, DURABLE).await;
     engine.back_up_tables(&LOG_TABLES).await;
     cluster.add("n2").await;
+    // A node can only miss what it has seen.
+    let has_both = |view: &Cluster| if view.nodes.len() == 2 { Ok(()) } else { Err("one node".to_owned()) };
+    cluster.wait_until_at("n1", "`n2` to join", has_both).await;
     cluster.stop("n2").await;
     engine.restore_tables(&LOG_TABLES).await;
     wait_for_loss(&cluster, "the commits of n2 may have been lost").await;
