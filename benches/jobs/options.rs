@@ -104,6 +104,9 @@ impl Options {
         if options.rounds == 0 || options.callers == 0 || options.backlog == 0 || options.time.is_zero() {
             usage_error("`--rounds`, `--callers`, `--backlog` and `--seconds` must be greater than 0");
         }
+        if options.streams == 0 || options.job_time < Duration::from_secs(1) {
+            usage_error("`--streams` and `--job-seconds` must be at least 1");
+        }
         if options.scenarios.is_empty() {
             options.scenarios.extend(Scenario::ALL);
         }

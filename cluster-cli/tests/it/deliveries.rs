@@ -233,6 +233,17 @@ async fn single_jobs_are_listed_shown_retried_and_cancelled() {
 }
 
 #[tokio::test]
+async fn discarding_pending_deliveries_cancels_the_healthy_jobs_of_a_method() {
+    let cli = start_with_dead_jobs().await;
+    cli.run(&["delivery", "pause", "Auction/Bid"]).await.ok();
+    cli.run(&["job", "retry", "mug"]).await.ok();
+    cli.until(&["job", "get", "mug"], "is paused").await;
+    let discarded = cli.run(&["delivery", "discard", "--name", "Auction/Bid", "--pending"]).await.ok();
+    assert!(discarded.starts_with("discarded 2 deliveries"), "{discarded}");
+    cli.until(&["job", "get", "mug"], "cancelled").await;
+}
+
+#[tokio::test]
 async fn jobs_are_listed_retried_and_discarded_by_method() {
     let cli = start_with_dead_jobs().await;
     for filter in ["--name=Auction/Bid", "--dead-letters"] {

@@ -56,7 +56,7 @@ pub(crate) fn unmatched_events(app: &App) -> Vec<String> {
     texts
 }
 
-/// Returns what a node needs to know about the program's methods in order to store calls to them.
+/// Collects the receivers, keys and queues of the program's methods.
 pub(super) fn method_routes(app: &App) -> MethodRoutes {
     let mut routes = MethodRoutes::default();
     for module in &app.modules {

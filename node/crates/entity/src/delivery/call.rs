@@ -80,7 +80,7 @@ pub struct CallOptions {
     pub job: Option<JobAction>,
 }
 
-/// What committing a call does to the job with the given ID.
+/// The change that a commit makes to the job with the given ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JobAction {
     Enqueue(JobId),

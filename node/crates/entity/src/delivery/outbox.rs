@@ -437,7 +437,7 @@ pub struct Publication {
     notification: Option<PendingNotice>,
 }
 
-/// What the nodes are told once a [`Publication`] has been committed.
+/// The notifications that a [`Publication`] sends when it is dropped.
 #[derive(Debug)]
 struct PendingNotice {
     outbox: Opaque<OutboxInner>,

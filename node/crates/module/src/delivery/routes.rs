@@ -1,4 +1,4 @@
-//! What a node needs to know about the program's methods in order to store and deliver calls to them.
+//! The receivers, keys and queues of the program's methods, which a node uses to store and deliver calls.
 
 use std::sync::Arc;
 

@@ -299,7 +299,7 @@ impl JobExecutor for CronExecutor {
 
 /// Converts an error returned by a job into an attempt result.
 ///
-/// As with methods, a [`Status`] wrapped in `commit_anyway` counts as a success.
+/// A [`Status`] wrapped in `commit_anyway` counts as a success, as it does for a method.
 fn classify_error(error: BoxError) -> Result<(), DeliveryError> {
     match error.downcast_ref::<Status>() {
         Some(status) if is_committed(status) => Ok(()),

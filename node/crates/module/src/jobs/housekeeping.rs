@@ -49,7 +49,7 @@ async fn clean_up(runner: &JobRunner, deletions: &[Deletion], scans_keys: bool) 
     Ok(true)
 }
 
-/// What the deletion of a tenant does to a job.
+/// The effect of a tenant's deletion on a job.
 #[derive(Debug, PartialEq, Eq)]
 enum Fate {
     Keep,

@@ -10,7 +10,7 @@ use outpost_store::jobs::claims::{ClaimPlan, KeyGrant, KeySnapshot, QueueSnapsho
 use super::pacer::Pacer;
 use crate::{JobLimits, queue_options::QueueOptions};
 
-/// What the claiming node can take on.
+/// Limits on the number of jobs that a node claims.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Capacity {
     pub(super) jobs: u32,

@@ -20,7 +20,7 @@ use crate::queue_options::QueueOptions;
 
 /// Number of attempts with one key that a node runs at a time, unless their queue has a concurrency limit.
 const ATTEMPTS_PER_KEY: u32 = 256;
-/// The same for all keys of a queue together.
+/// Number of attempts that a node runs at a time for all keys of a queue, unless it has a concurrency limit.
 const ATTEMPTS_PER_QUEUE: u32 = 1024;
 /// Number of jobs whose results a node can still be storing when it claims more.
 const MAX_UNSAVED: u32 = 1024;
