@@ -163,6 +163,8 @@ enum Broken {
     OpenOutputGate,
     /// Attempt a call although the previous owner of its sender is still running it.
     IgnoredClaim,
+    /// Take over jobs that another node is still running.
+    IgnoredJobClaim,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -203,6 +205,7 @@ impl Options {
             Broken::LeasedReplicas => SafetyRule::ReplicasNeedNoLease,
             Broken::OpenOutputGate => SafetyRule::ResponseWaitsForCommit,
             Broken::IgnoredClaim => SafetyRule::ClaimIsRespected,
+            Broken::IgnoredJobClaim => SafetyRule::JobClaimIsRespected,
         });
         let with = self.with.iter().map(|extra| match extra {
             Extra::Suspend => Fault::Suspend,

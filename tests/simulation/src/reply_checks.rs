@@ -96,7 +96,12 @@ pub(crate) fn take_violation() -> Option<(&'static str, String)> {
 ///
 /// Such a run is meant to show that another check detects the rule, and the modules would only divert faults from it.
 pub(crate) fn configure(broken: Option<SafetyRule>) {
-    let related = [SafetyRule::CallEndsInReply, SafetyRule::FailureRemovesCall, SafetyRule::ClaimIsRespected];
+    let related = [
+        SafetyRule::CallEndsInReply,
+        SafetyRule::FailureRemovesCall,
+        SafetyRule::ClaimIsRespected,
+        SafetyRule::JobClaimIsRespected,
+    ];
     let is_enabled = broken.is_none_or(|rule| related.contains(&rule));
     HISTORY.with_borrow_mut(|history| history.is_enabled = is_enabled);
 }

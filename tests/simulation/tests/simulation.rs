@@ -136,6 +136,7 @@ fn simulation_detects_each_broken_rule() {
         ("lost-reply", FEW, ["INV-25, lost reply"; 2]),
         ("late-effect", FEW, ["INV-26, late effect"; 2]),
         ("ignored-claim --only stop", FEW, ["INV-32, repeated"; 2]),
+        ("ignored-job-claim --only stop", FEW, ["INV-32, interrupted"; 2]),
         ("leased-replicas", FEW, ["INV-33, closed replica"; 2]),
         ("open-output-gate", SEEDS, ["INV-3, lost update"; 2]),
     ];

@@ -74,6 +74,8 @@ pub enum SafetyRule {
     ResponseWaitsForCommit,
     /// A shard's new owner leaves a call alone while a previous owner is running it.
     ClaimIsRespected,
+    /// A node leaves a job alone while another live process has claimed it (INV-32).
+    JobClaimIsRespected,
 }
 
 #[cfg(not(outpost_simulation))]

@@ -109,7 +109,7 @@ fn is_abandoned(runner: &JobRunner, claimed: &ClaimedJob) -> bool {
     }
     let Ok(node) = NodeId::parse(&claimed.node) else { return true };
     let holder = Incarnation { node, generation: claimed.generation };
-    if runner.process.silent.borrow().contains(&holder) || probes::is_broken(SafetyRule::ClaimIsRespected) {
+    if runner.process.silent.borrow().contains(&holder) || probes::is_broken(SafetyRule::JobClaimIsRespected) {
         return true;
     }
     match runner.states.borrow().nodes.get(&holder.node) {
