@@ -18,6 +18,8 @@ BINARIES = {
     "outpost-store": ["entities"],
     "outpost-sqlite": ["entities"],
     "outpost-postgres": ["entities"],
+    "outpost-sqlx": ["entities"],
+    "outpost-database": ["entities"],
     "outpost-cluster": ["cluster"],
     "outpost-identity": ["cluster"],
     "outpost-json": ["calls"],
@@ -25,7 +27,7 @@ BINARIES = {
     "ledger": ["cluster"],
     "shop": ["cluster"],
 }
-NEEDS_POSTGRES = {"outpost-store", "outpost-postgres", "ledger"}
+NEEDS_POSTGRES = {"outpost-store", "outpost-postgres", "outpost-sqlx", "outpost-database", "ledger"}
 AFFECTS_EVERYTHING = ("Cargo.toml", "Cargo.lock", "clippy.toml", ".cargo/", ".config/")
 HARNESS_SOURCES = ("tests/Cargo.toml", "tests/build.rs", "tests/proto/", "tests/src/")
 

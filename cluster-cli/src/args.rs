@@ -52,8 +52,11 @@ pub(crate) enum Command {
     /// Build a project and run it as a local cluster.
     ///
     /// Port 7000 forwards client requests to any ready node, and port 7001 does the same for the admin API. Each node
-    /// also has its own ports and name (node-1, node-2, ...). The nodes share a SQLite file, unless you set
-    /// `store.url`. Ctrl-C stops all nodes. If this process is killed with SIGKILL, the nodes keep running.
+    /// also has its own ports and name (node-1, node-2, ...). Ctrl-C stops all nodes. If this process is killed with
+    /// SIGKILL, the nodes keep running.
+    ///
+    /// The nodes share a SQLite file, unless you set `store.url`. A project that uses SQL gets the database in
+    /// `DATABASE_URL`, or else a PostgreSQL server in the cluster's directory, and is migrated before each build.
     #[command(after_help = dev::EXAMPLES)]
     Dev(DevArgs),
     /// Show the cluster's leader, nodes, modules and problems.

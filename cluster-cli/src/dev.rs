@@ -13,6 +13,7 @@ mod balancer;
 mod builder;
 mod child;
 mod command;
+mod database;
 mod flags;
 mod fleet;
 mod lines;
@@ -31,12 +32,14 @@ use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
     pin::pin,
+    sync::Arc,
     time::Duration,
 };
 
 use builder::{Build, BuildEvent, Builder, ProgramSource};
 use child::{Child, ChildEvent};
 use command::ConsoleCommand;
+use database::ProjectDatabase;
 use flags::NodeFlags;
 use fleet::{Fleet, FleetAction, FleetEvent};
 use futures_util::{Stream, StreamExt as _};
@@ -66,12 +69,19 @@ use crate::{
 };
 
 pub(crate) async fn run(args: &DevArgs, out: &mut Output) -> Result<(), CliError> {
-    let (source, arguments) = source(args).await?;
+    let (mut source, arguments) = source(args).await?;
     // Install the signal handlers before building, so that Ctrl-C during the first build exits cleanly.
     let mut signals = Signals::listen().map_err(DevError::Signals)?;
     let dir = WorkDir::open(&args.dir)?;
     let root = &dir.path;
     let secret = if args.insecure { None } else { Some(dir.secret()?) };
+    let mut database = None;
+    if let ProgramSource::Project(project) = &mut source
+        && project.uses_sql().await?
+    {
+        database = Some(Arc::new(ProjectDatabase::open(root).await?));
+        project.database.clone_from(&database);
+    }
     let mut builds = pin!(Builder::events(source, args.watch.then(|| root.clone().into())).fuse());
     let stdin = Some(BufReader::new(tokio::io::stdin()).lines());
     let mut session = DevSession {
@@ -80,11 +90,15 @@ pub(crate) async fn run(args: &DevArgs, out: &mut Output) -> Result<(), CliError
         dir,
         stdin,
         secret,
+        database,
         ports: Vec::new(),
         claims: Vec::new(),
         overrides: Overrides::default(),
         out,
     };
+    if let Some(database) = &session.database {
+        session.print_status(&database.describe()).await?;
+    }
     let build = tokio::select! {
         biased;
         () = signals.any() => return Ok(()),
@@ -126,6 +140,8 @@ struct DevSession<'a> {
     stdin: ConsoleInput,
     /// The cluster secret, or `None` with `--insecure`.
     secret: Option<SecretFile>,
+    /// Set if the project uses SQL.
+    database: Option<Arc<ProjectDatabase>>,
     /// Port block assigned to each node.
     ports: Vec<PortBlock>,
     /// Sockets held open to keep other `outpost dev` processes from using the same port blocks.
@@ -371,10 +387,11 @@ impl DevSession<'_> {
         // The user's settings go last so that they take precedence.
         let settings: Vec<_> = self.overrides.setting().into_iter().chain(self.args.settings.clone()).collect();
         let flags = NodeFlags { node, ports: self.ports[node], dir: &self.dir.path, settings: &settings };
-        let arguments = flags.arguments().into_iter().map(Into::into).chain(self.arguments.iter().cloned());
         Ok(child::SpawnConfig {
             path: build.path(),
-            arguments: arguments.collect(),
+            flags: flags.arguments(),
+            arguments: self.arguments.to_vec(),
+            database_url: self.database.as_ref().map(|database| database.server.url.clone()),
             secret: self.secret.as_ref().map(|secret| secret.value.clone()),
             colors: colors(),
             lock: self.dir.lock()?,

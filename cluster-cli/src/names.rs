@@ -125,11 +125,6 @@ fn quoted(names: &[String], between: &str) -> String {
     names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(between)
 }
 
-/// Returns the name of the dispatcher module that delivers events for `module` when `module` manages its own tables.
-pub(crate) fn companion(program: &DescribeResponse, module: &str) -> Option<String> {
-    program.modules.iter().find(|it| it.name == module && !it.dispatcher.is_empty()).map(|it| it.dispatcher.clone())
-}
-
 /// Expands `SERVICE/METHOD` to a gRPC path, adding the package if exactly one service in the program matches.
 pub(crate) fn method_path(program: &DescribeResponse, method: &str) -> String {
     let method = method.trim_start_matches('/');

@@ -44,7 +44,8 @@ const CRATES: [&str; 3] = ["node", "proto/codegen", "testkit"];
 const RESERVED: [&str; 10] =
     ["build", "deps", "examples", "incremental", "axum", "outpost", "prost", "serde", "tokio", "tonic"];
 /// Outpost packages that end up in the project's dependency graph, without their `outpost-` prefix.
-const PACKAGES: [&str; 8] = ["build", "identity", "json", "macros", "placement", "proto", "rs", "testkit"];
+const PACKAGES: [&str; 10] =
+    ["build", "database", "identity", "json", "macros", "placement", "proto", "rs", "sqlx", "testkit"];
 
 /// Whether Outpost is available on crates.io. The workspace's `repository` field is only set once it is published.
 const IS_PUBLISHED: bool = !env!("CARGO_PKG_REPOSITORY").is_empty();

@@ -1,5 +1,5 @@
-//! Generates the protobuf messages, servers and handles. `protoc` is not required.
+//! Rebuilds the program when a migration is added.
 
-fn main() -> Result<(), outpost_build::Error> {
-    outpost_build::configure().with_clients().compile(&["proto/ledger.proto"])
+fn main() {
+    println!("cargo::rerun-if-changed=migrations");
 }

@@ -5,9 +5,11 @@ mod command;
 mod descriptors;
 mod log;
 mod openapi;
+mod serve;
 mod store_schema;
 
 use std::{
+    ffi::OsString,
     fmt,
     io::{self, Write as _},
     path::PathBuf,
@@ -16,20 +18,21 @@ use std::{
 };
 
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
-use outpost_core::config::{ConfigSources, Configuration, Secret, Settings, default_file, platform};
-use outpost_module::StartError;
-use outpost_placement::StateClass;
-use outpost_proto::{
-    describe,
-    graph::Graph,
-    text::{chain, names},
+use outpost_core::{
+    BoxError,
+    config::{ConfigSources, Configuration, Secret, Settings, default_file, platform},
 };
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use outpost_module::{Parameter, StartError};
+use outpost_placement::StateClass;
+use outpost_proto::{describe, graph::Graph, id::ModuleName};
+use tokio::{runtime::Handle, sync::mpsc, time::timeout};
 
 use crate::{
-    module::program::Program,
+    module::{Module, program::Program},
     node::{Node, app::App, cluster::NodeFailure, trace_export::OtelEnv},
 };
+
+pub use serve::ServeError;
 
 /// Process exit codes.
 mod exit {
@@ -214,15 +217,27 @@ fn environment() -> Vec<(String, String)> {
     variables
 }
 
+/// Returns the program's name followed by the flags in `OUTPOST_FLAGS`, which has one argument per line.
+///
+/// This is how `outpost dev` configures a program, whether or not that has a command line of its own.
+fn implicit_arguments() -> Vec<OsString> {
+    let mut arguments = vec![std::env::args_os().next().unwrap_or_default()];
+    arguments.extend(std::env::var("OUTPOST_FLAGS").unwrap_or_default().lines().map(OsString::from));
+    arguments
+}
+
 impl App {
     /// Parses the command line and runs the application.
     ///
-    /// This is usually the only call in `fn main`. It creates the tokio runtime, sets up logging and handles signals.
-    /// To start a node on an existing runtime instead, use [`App::start`].
+    /// This is usually the only call in `fn main`. It handles signals, and sets up a tokio runtime and logging unless
+    /// the program already has them. If the program has its own command line, use [`App::serve`] instead.
     ///
     /// Without a subcommand, the application runs its modules until it receives SIGTERM or Ctrl-C. The `modules`,
     /// `check`, `openapi`, `descriptors`, `store-schema` and `config` subcommands print their output and exit. Run the application
     /// with `--help` for all options and exit codes.
+    ///
+    /// # Panics
+    /// Panics if it is called on a single-threaded tokio runtime.
     #[must_use]
     pub fn main(self) -> ExitCode {
         let name = self.name.clone();
@@ -237,6 +252,86 @@ impl App {
                 ExitCode::from(code)
             }
         }
+    }
+
+    /// Runs the application on the current runtime until the process receives SIGTERM or Ctrl-C.
+    ///
+    /// This is [`App::main`] without the command line, so settings come from the environment and the configuration file.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// use axum::{Router, routing::get};
+    /// use outpost::{App, BoxError, Module};
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), BoxError> {
+    ///     let site = async || Ok::<_, BoxError>(Router::new().route("/", get("hello")));
+    ///     Ok(App::new("site", "1.0.0").add(Module::web("site", site)).serve().await?)
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// Returns an error if the node fails to start, fails later, or is interrupted while it starts or stops.
+    ///
+    /// # Cancel safety
+    /// Dropping the future stops the node as if it had crashed.
+    pub async fn serve(self) -> Result<(), ServeError> {
+        let program = self.program()?;
+        let loaded = self.prepare_process(self.load(&self.implicit_sources())?);
+        serve::run(self, program, loaded).await
+    }
+
+    /// Starts a node next to a server of your own, and returns it with the dependencies that the server needs.
+    ///
+    /// `D` is any factory parameter, such as a struct that derives `Dependencies`. It belongs to a module with the given
+    /// name, which runs on every node. Settings come from the environment and the configuration file. The program
+    /// handles signals itself, and should call [`Node::stop`] before it exits.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// use axum::Router;
+    /// use outpost::prelude::*;
+    /// # use outpost_docs::tickets::MailHandle;
+    /// # async fn run(app: App, router: Router<JobQueue<MailHandle>>) -> Result<(), BoxError> {
+    /// let (node, jobs) = app.embed::<JobQueue<MailHandle>>("site").await?;
+    /// let listener = tokio::net::TcpListener::bind("0.0.0.0:8080").await?;
+    /// let signal = async { drop(tokio::signal::ctrl_c().await) };
+    /// axum::serve(listener, router.with_state(jobs)).with_graceful_shutdown(signal).await?;
+    /// node.stop().await;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// Returns the errors of [`App::start`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future aborts everything that has been started so far.
+    pub async fn embed<D: Parameter + 'static>(self, module: &str) -> Result<(Node, D), StartError> {
+        let (sender, mut receiver) = mpsc::channel(1);
+        let factory = move |dependencies: D| {
+            // Those of the first instance keep working, so the ones of any later instance are dropped.
+            let _ = sender.try_send(dependencies);
+            std::future::ready(Ok::<_, BoxError>(()))
+        };
+        let app = self.add(Module::worker(module, factory).on_every_node());
+        let program = app.program()?;
+        let mut sources = app.implicit_sources();
+        // `PORT` and the default port are left to the program's own server.
+        sources.defaults.insert(0, ("ingress.listen".to_owned(), "127.0.0.1:0".to_owned()));
+        let loaded = app.prepare_process(app.load(&sources)?);
+        let limit = loaded.settings.node.start_timeout.get();
+        let node = Node::start(app, program, loaded).await?;
+        let Ok(Some(dependencies)) = timeout(limit, receiver.recv()).await else {
+            let module = ModuleName::parse(module).expect("the program has been validated");
+            return Err(StartError::FactoryTimeout { module, limit, awaited_by: Vec::new() });
+        };
+        Ok((node, dependencies))
+    }
+
+    fn implicit_sources(&self) -> ConfigSources {
+        AppCli::parse_from(implicit_arguments()).flags.sources(&self.name)
     }
 
     fn run_command_line(self) -> Result<ExitCode, StartError> {
@@ -255,7 +350,7 @@ impl App {
             .subcommands(custom_commands.iter().map(command::describe))
             .allow_external_subcommands(program.is_err())
             .after_help(EXAMPLES.replace("APP", name))
-            .get_matches();
+            .get_matches_from(implicit_arguments().into_iter().chain(std::env::args_os().skip(1)));
         let program = program?;
         for command in custom_commands {
             if let Some(matches) = matches.subcommand_matches(&command.function.name) {
@@ -279,7 +374,7 @@ impl App {
                 Ok(printed.unwrap_or_else(|error| usage_error(&self.name, &error)))
             }
             BuiltinCommand::Descriptors => Ok(descriptors::run(&self)),
-            BuiltinCommand::StoreSchema(args) => Ok(store_schema::run(&args)),
+            BuiltinCommand::StoreSchema(args) => Ok(store_schema::run(&args, &self.durable_modules())),
             BuiltinCommand::Config { output } => {
                 let loaded = self.load(&sources)?;
                 Ok(print(&match output {
@@ -288,7 +383,7 @@ impl App {
                 }))
             }
             BuiltinCommand::Run => {
-                let loaded = self.load(&sources)?;
+                let loaded = self.prepare_process(self.load(&sources)?);
                 self.run(program, loaded)
             }
         }
@@ -312,165 +407,56 @@ impl App {
         })
     }
 
-    /// Puts the store in the working directory if a module is durable or uses jobs, and no URL is set.
+    /// Sets up logging, and puts the store in the working directory if a module is durable or uses jobs and no URL is set.
     ///
     /// This includes a module with its own database, whose fence only accepts the cluster that the store remembers.
-    fn choose_default_store(&self, settings: &mut Settings) {
+    fn prepare_process(&self, mut loaded: Configuration) -> Configuration {
+        log::to_stderr(&loaded, OtelEnv(&loaded.otel).export());
         let is_durable = self.modules.iter().any(|module| module.class() == StateClass::Durable || module.uses_jobs());
-        if is_durable && settings.store.url.expose().is_empty() {
-            settings.store.url = Secret::new(format!("sqlite:.outpost-data/{}/store.db", self.name));
+        let store = &mut loaded.settings.store;
+        if is_durable && !self.uses_db() && store.url.expose().is_empty() {
+            store.url = Secret::new(format!("sqlite:.outpost-data/{}/store.db", self.name));
         }
+        loaded
     }
 
-    fn run(self, program: Program, mut loaded: Configuration) -> Result<ExitCode, StartError> {
-        log::to_stderr(&loaded.settings.log, OtelEnv(&loaded.otel).export());
-        self.choose_default_store(&mut loaded.settings);
-        let Some(runtime) = runtime(&self.name, &loaded.settings) else { return Ok(ExitCode::from(exit::FAILED)) };
-        let code = runtime.block_on(run(self, program, loaded));
-        // Blocking work spawned by a module cannot be cancelled, so don't let it keep the process alive.
-        runtime.shutdown_timeout(Duration::from_secs(1));
-        code
+    fn run(self, program: Program, loaded: Configuration) -> Result<ExitCode, StartError> {
+        let name = self.name.clone();
+        let code = match block_on(&loaded.settings.clone(), serve::run(self, program, loaded))? {
+            Ok(()) => 0,
+            Err(ServeError::Start(error)) => return Err(error),
+            Err(ServeError::Failed(failure)) => match failure {
+                NodeFailure::AddressChanged { .. } | NodeFailure::Gossip(_) => exit::DISCONNECTED,
+                NodeFailure::Stuck(_) => exit::STUCK,
+                NodeFailure::Superseded { .. } => exit::SUPERSEDED,
+                NodeFailure::Modules => exit::FAILED,
+            },
+            Err(ServeError::Interrupted { signal }) => exit::SIGNAL + u8::try_from(signal).unwrap_or_default(),
+            Err(error @ ServeError::Signals(_)) => {
+                report(&name, &error);
+                exit::FAILED
+            }
+        };
+        Ok(ExitCode::from(code))
     }
 }
 
-/// Builds the worker runtime. Prints the error and returns `None` on failure.
-fn runtime(application: &str, settings: &Settings) -> Option<tokio::runtime::Runtime> {
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+/// Runs a future on the program's own runtime if it has one, or else on a new one.
+fn block_on<T>(settings: &Settings, future: impl Future<Output = T>) -> Result<T, StartError> {
+    if let Ok(runtime) = Handle::try_current() {
+        return Ok(tokio::task::block_in_place(|| runtime.block_on(future)));
+    }
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
     if settings.node.worker_threads > 0 {
-        runtime.worker_threads(settings.node.worker_threads);
+        builder.worker_threads(settings.node.worker_threads);
     }
-    match runtime.enable_all().build() {
-        Ok(runtime) => Some(runtime),
-        Err(error) => {
-            report(application, &error);
-            None
-        }
-    }
-}
-
-async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCode, StartError> {
-    // Cycles are allowed at runtime. `APP modules` and `APP check` are the places that report them.
-    for cycle in program.cycles() {
-        tracing::debug!(modules = chain(&cycle), "modules form a dependency cycle");
-    }
-    // Install the handlers before starting the node, so that a signal can interrupt a slow startup.
-    let Ok(mut signals) = ShutdownSignals::listen() else {
-        tracing::error!("failed to install signal handlers");
-        return Ok(ExitCode::from(exit::FAILED));
-    };
-    let name = app.name.clone();
-    let settings = loaded.settings.clone();
-    let is_behind_proxy = loaded.origin("ingress.allow_plaintext").ends_with(" PORT");
-    let node = tokio::select! {
-        node = Node::start(app, program, loaded) => node?,
-        code = signals.recv() => return Ok(signal_exit_code(code)),
-    };
-    let admin = node.admin_address().map(tracing::field::display);
-    // Tests and benchmarks wait for this line and parse the addresses from its fields.
-    tracing::info!(application = name, node = %settings.node.name, ingress = %node.ingress_address(), admin, "serving");
-    tokio::select! {
-        _ = signals.recv() => {}
-        failure = node.failed() => {
-            return Ok(tokio::select! {
-                code = handle_failure(node, failure) => code,
-                signal = signals.recv() => signal_exit_code(signal),
-            });
-        }
-        () = warn_about_plaintext(&settings, is_behind_proxy) => {}
-    }
-    tracing::info!("stopping gracefully; send the signal again to exit immediately");
-    let info = node.info();
-    // Pin the future outside of `select!` so that it outlives the signal branch. Dropping it cancels the in-flight
-    // calls, and we want to log them first.
-    let mut stopping = std::pin::pin!(node.stop());
-    let stopped = tokio::select! {
-        stopped = &mut stopping => stopped,
-        code = signals.recv() => {
-            info.log_cancelled_calls();
-            let modules = names(info.hosting().keys());
-            tracing::warn!(modules, "received a second signal; exiting immediately and leaving these modules to fail over");
-            return Ok(signal_exit_code(code));
-        }
-    };
-    if stopped != crate::StopReport::default() {
-        tracing::warn!(
-            stopped.calls_cancelled,
-            stopped.deliveries_interrupted,
-            stopped.tasks_aborted,
-            "stopped forcibly because `node.stop_timeout` elapsed"
-        );
-    } else {
-        tracing::info!("stopped");
-    }
-    Ok(ExitCode::SUCCESS)
-}
-
-/// Listens for SIGINT and SIGTERM.
-struct ShutdownSignals {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl ShutdownSignals {
-    fn listen() -> io::Result<Self> {
-        Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
-    }
-
-    async fn recv(&mut self) -> SignalKind {
-        tokio::select! {
-            _ = self.interrupt.recv() => SignalKind::interrupt(),
-            _ = self.terminate.recv() => SignalKind::terminate(),
-        }
-    }
-}
-
-fn signal_exit_code(signal: SignalKind) -> ExitCode {
-    ExitCode::from(exit::SIGNAL + u8::try_from(signal.as_raw_value()).unwrap_or_default())
-}
-
-/// Stops a node that cannot remain in its cluster.
-async fn handle_failure(node: Node, failure: NodeFailure) -> ExitCode {
-    tracing::error!(%failure, "node failed; shutting down");
-    // Only some failures allow a graceful shutdown. After the others, the modules may already belong to other nodes, so we
-    // must not hand them over or keep responding to calls.
-    match failure {
-        NodeFailure::AddressChanged { .. } => {
-            node.stop().await;
-            ExitCode::from(exit::DISCONNECTED)
-        }
-        NodeFailure::Stuck(_) => {
-            node.stop().await;
-            ExitCode::from(exit::STUCK)
-        }
-        NodeFailure::Superseded { .. } => ExitCode::from(exit::SUPERSEDED),
-        NodeFailure::Gossip(_) => ExitCode::from(exit::DISCONNECTED),
-        NodeFailure::Modules => ExitCode::from(exit::FAILED),
-    }
-}
-
-/// Logs a warning every minute for each non-loopback listener that is not encrypted. Never returns.
-async fn warn_about_plaintext(settings: &Settings, is_behind_proxy: bool) {
-    let Settings { ingress, cluster, .. } = settings;
-    let ingress_open = ingress.tls.is_none() && !ingress.listen.is_loopback() && !is_behind_proxy;
-    let cluster_open = !cluster.listen.is_loopback() && !settings.has_mutual_tls();
-    let mut minutes = tokio::time::interval(Duration::from_secs(60));
-    loop {
-        minutes.tick().await;
-        if ingress_open {
-            tracing::warn!(
-                listen = %ingress.listen,
-                "ingress is exposed without TLS, so anyone on the network can read and modify requests; configure \
-                 `ingress.tls`"
-            );
-        }
-        if cluster_open {
-            tracing::warn!(
-                listen = %cluster.listen,
-                "cluster listener is exposed without TLS, so anyone on the network can read and modify calls and \
-                 placement; set `cluster.secret`"
-            );
-        }
-    }
+    let runtime = builder.enable_all().build();
+    let runtime =
+        runtime.map_err(|error| StartError::Cluster(format!("failed to spawn the worker threads: {error}")))?;
+    let output = runtime.block_on(future);
+    // Blocking work spawned by a module cannot be cancelled, so don't let it keep the process alive.
+    runtime.shutdown_timeout(Duration::from_secs(1));
+    Ok(output)
 }
 
 /// Formats the settings as TOML, with each value's origin in a trailing comment.

@@ -33,6 +33,7 @@ pub use outpost_module::{DirectAccess, Limits, built, state::time_text};
 pub mod service {
     pub use outpost_call::{
         context::{
+            open_transactions::counted,
             refusal::RefusalType,
             wire::{Decode, Encode},
         },
@@ -44,5 +45,7 @@ pub mod service {
         factory::parameter,
         service::{codec::*, definition::*, envelope::*, handle::*, method::*, refusal::*, server::*},
     };
+    #[cfg(feature = "sqlx")]
+    pub use outpost_sqlx::method::{Begun, WithDb};
     pub use tonic::{Request, Response};
 }

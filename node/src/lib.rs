@@ -8,6 +8,7 @@
 //!
 //! - **Location-transparent calls.** A typed [`Handle`] calls a module directly when it is in the same process, and
 //!   over gRPC when it is not.
+//! - **Your own SQL.** One sqlx transaction commits rows, jobs and events, and their handlers take effect exactly once.
 //! - **Live migration.** Modules and their in-memory [`State`] move between nodes while serving traffic.
 //! - **Virtual actors.** [Entities](Module::entities) are addressed by key, loaded on demand and sharded across the
 //!   cluster.
@@ -74,6 +75,7 @@
 //! | `axum` | Lets axum handlers return [`web::Error`], and enables `web::sse` | Yes |
 //! | `sqlite` | Enables storing durable state in SQLite | Yes |
 //! | `postgres` | Enables storing durable state in PostgreSQL | Yes |
+//! | `sqlx` | Enables `Db`, `Tx` and migrations, for applications that use sqlx with PostgreSQL | No |
 //! | `otlp` | Enables exporting traces to an OpenTelemetry collector | No |
 //! | `aws-lc` | Uses AWS-LC instead of ring, which adds post-quantum key exchange to TLS | No |
 //! | `kubernetes` | Enables pools that scale a Deployment | No |
@@ -108,6 +110,9 @@ pub mod simulation {
     pub use outpost_sqlite::simulated::*;
 }
 
+pub use cli::ServeError;
+#[cfg(feature = "sqlx")]
+pub use macros::migrate;
 pub use macros::{Dependencies, Event, Refusal, service};
 pub use module::Module;
 #[doc(hidden)]
@@ -132,7 +137,7 @@ pub use outpost_entity::delivery::{
 };
 pub use outpost_entity::{
     AsComponent, Collection, CollectionValue, Component, DeletionProgress, DetachedEntity, Entity, EntityState, Index,
-    IndexValue, JobQueue, Outbox, Page, PrefixDeleter, Publication, Queries, Query, Topic, Versions, WithServices,
+    IndexValue, JobQueue, Outbox, Page, PrefixDeleter, Queries, Query, Topic, Transaction, Versions, WithServices,
 };
 pub use outpost_module::delivery::{
     cron::{Cron, ParseCronError},
@@ -161,6 +166,8 @@ pub use outpost_proto::{
     shard::{AsKey, HashRange, Key},
 };
 pub use outpost_security::TrustError;
+#[cfg(feature = "sqlx")]
+pub use outpost_sqlx::{Db, Tx};
 /// Re-export of the metrics library used by [`Metrics`].
 pub use prometheus_client;
 pub use tonic::{Code, Status};
@@ -174,7 +181,16 @@ pub mod prelude {
         App, Broadcast, Collection, Config, Context, Cron, Dependencies, Entity, Handle as _, Index, JobQueue, Module,
         Outbox, Outcome, Queries, Refusal, Reply, ServiceError, Shards, StateClass, Topic, WithServices, web,
     };
+    #[cfg(feature = "sqlx")]
+    pub use crate::{Db, Tx};
     pub use outpost_core::BoxError;
+}
+
+/// Types for applications that have their own tables, apart from `Db` and `Tx`.
+pub mod sql {
+    pub use outpost_module::messages::{DbTransaction, Messages, Ordered};
+    #[cfg(feature = "sqlx")]
+    pub use outpost_sqlx::{IdempotencyKey, Migrations};
 }
 
 /// Types and middleware for the HTTP router of a [web module](Module::web).

@@ -105,3 +105,17 @@ pub use outpost_macros::Event;
 
 /// Implements the [`Refusal`](trait@crate::Refusal) trait for an error type that implements `Serialize` and `Deserialize`.
 pub use outpost_macros::Refusal;
+
+/// Embeds a directory of sqlx migrations, along with the crate's checked queries.
+///
+/// This takes the same argument as `sqlx::migrate!`, and returns [`Migrations`](crate::sql::Migrations). The queries come
+/// from the `.sqlx` directory that `cargo sqlx prepare` writes. While this release is running, the next one cannot apply
+/// a migration that breaks them.
+///
+/// # Examples
+///
+/// ```
+/// let app = outpost::App::new("shop", "1.0.0").migrations(outpost::migrate!("../tests/migrations"));
+/// ```
+#[cfg(feature = "sqlx")]
+pub use outpost_macros::migrate;

@@ -9,11 +9,12 @@
 //! **Invariant:** a module's name, services and dependencies are known before any of its code runs, because they are
 //! derived from the registration and the factory's signature.
 
-mod built_in;
 mod doubles;
 mod entities;
 pub(crate) mod program;
 mod public;
+#[cfg(feature = "sqlx")]
+mod schema;
 mod web;
 
 use std::{any::TypeId, fmt::Debug, sync::Arc};
@@ -95,9 +96,12 @@ pub struct Module {
     sends: bool,
     /// Whether the factory takes a `JobQueue` or a `JobOutput`.
     has_job_parameter: bool,
-    /// The name of the module whose outbox this module dispatches, if any. Used for modules that manage their own
-    /// tables.
-    pub(crate) delivers_for: Option<String>,
+    /// Whether a factory takes a `Db`.
+    has_db_parameter: bool,
+    #[cfg(feature = "sqlx")]
+    pub(crate) schema: Option<outpost_sqlx::ModuleSchema>,
+    /// Each view that the module publishes, with a module that may read it.
+    pub(crate) view_readers: Vec<(String, String)>,
     /// The delivery settings of the module's methods.
     pub(crate) queues: Vec<Arc<QueueOptions>>,
     pub(crate) descriptors: Vec<&'static [u8]>,
@@ -256,7 +260,10 @@ impl Module {
             config_types: Vec::new(),
             sends: false,
             has_job_parameter: false,
-            delivers_for: None,
+            has_db_parameter: false,
+            #[cfg(feature = "sqlx")]
+            schema: None,
+            view_readers: Vec::new(),
             queues: Vec::new(),
             descriptors: Vec::new(),
             kind: HostingKind::Exclusive,
@@ -290,6 +297,7 @@ impl Module {
         self.event_types.extend(requirements.event_types);
         self.config_types.extend(requirements.config_types);
         self.sends |= requirements.sends;
+        self.has_db_parameter |= requirements.uses_db;
         self.has_job_parameter |= requirements.uses_jobs;
         self.states.extend(requirements.states);
         self.data.queried.extend(requirements.queried);
@@ -486,12 +494,20 @@ impl Module {
 
     /// Returns `true` if the module persists its state in the store.
     pub(crate) fn uses_store(&self) -> bool {
-        self.state == Some(StateClass::Durable) && self.states.iter().any(|state| state.parameter.may_use_store())
+        self.state == Some(StateClass::Durable)
+            && self.states.iter().any(|state| state.parameter == StateParameter::Entities)
     }
 
     /// Returns `true` if the module needs the jobs table for anything other than cron jobs.
     pub(crate) fn uses_jobs(&self) -> bool {
-        self.has_job_parameter || self.queues.iter().any(|queue| queue.is_limited())
+        let sends_from_sql = self.has_outbox() && (self.uses_db() || !self.uses_store());
+        self.has_job_parameter || sends_from_sql || self.queues.iter().any(|queue| queue.is_limited())
+    }
+
+    /// Returns `true` if the module has tables or queries of its own.
+    pub(crate) fn uses_db(&self) -> bool {
+        let has_schema = self.builder_calls.iter().any(|call| call.option == ModuleOption::Schema);
+        self.has_db_parameter || has_schema || self.rust_methods().any(|method| method.takes_tx)
     }
 
     /// Returns the event and the path of each method that subscribes to one.
@@ -510,11 +526,6 @@ impl Module {
         if self.uses_store() { self.states.first()?.entity_type } else { None }
     }
 
-    /// Returns `true` if the module's entity methods commit to the store.
-    pub(crate) fn has_durable_entities(&self) -> bool {
-        self.uses_store() && self.states.iter().any(|state| state.parameter == StateParameter::Entities)
-    }
-
     /// Returns `true` if the module writes to the transactional outbox.
     pub(crate) fn has_outbox(&self) -> bool {
         self.sends || !self.events.is_empty()
@@ -529,6 +540,8 @@ impl Module {
         option_errors.extend(self.data.errors(self.stored_type()));
         let subscribers: Vec<String> = self.subscriptions().into_iter().map(|(_, method)| method).collect();
         option_errors.extend(queue_options::errors(&self.queues, &self.services, &subscribers));
+        #[cfg(feature = "sqlx")]
+        option_errors.extend(self.schema_errors());
         if let Err(error) = self.resolve_exposure() {
             option_errors.push((self.exposure.declaration(), error.to_string()));
         }
@@ -555,9 +568,10 @@ impl Module {
                     .push((method, "this limit only applies to a module created with `Module::entities`".to_owned()));
             }
         }
-        if !self.uses_store() && (self.sends || self.has_outbox() && parameter == Some(StateParameter::Entities)) {
-            let problem = "the factory takes an `Outbox` or a `Topic`, which requires durable state; create the module \
-                 with `Module::entities` and keep it durable, or take a `JobQueue` instead";
+        let needs_transaction = self.sends || self.has_outbox() && parameter == Some(StateParameter::Entities);
+        if needs_transaction && !self.uses_store() && !self.uses_db() {
+            let problem = "the factory takes an `Outbox` or a `Topic`, which requires a transaction; also take a `Db`, \
+                 create the module with `Module::entities` and keep it durable, or take a `JobQueue` instead";
             option_errors.push(("state", problem.to_owned()));
         }
         option_errors

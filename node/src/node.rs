@@ -13,6 +13,8 @@ pub(crate) mod modules;
 mod monitor;
 mod pools;
 mod readiness;
+#[cfg(feature = "sqlx")]
+pub(crate) mod sql;
 mod start;
 mod store;
 mod store_url;

@@ -53,6 +53,8 @@ impl DeliveryKind {
 pub enum JobState {
     /// The job is delayed, or is waiting for a retry.
     Scheduled,
+    /// The job is waiting for an earlier one that has to finish first.
+    Blocked,
     /// The job is due. It may be held back by a limit or a pause.
     Ready,
     /// An attempt is in progress.
@@ -69,14 +71,23 @@ pub enum JobState {
 
 impl JobState {
     /// All states.
-    pub const ALL: [Self; 7] =
-        [Self::Running, Self::DeadLetter, Self::Ready, Self::Scheduled, Self::Succeeded, Self::Failed, Self::Cancelled];
+    pub const ALL: [Self; 8] = [
+        Self::Running,
+        Self::DeadLetter,
+        Self::Ready,
+        Self::Scheduled,
+        Self::Blocked,
+        Self::Succeeded,
+        Self::Failed,
+        Self::Cancelled,
+    ];
 
     /// Returns the name of the state, such as `dead-letter`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Scheduled => "scheduled",
+            Self::Blocked => "blocked",
             Self::Ready => "ready",
             Self::Running => "running",
             Self::DeadLetter => "dead-letter",

@@ -37,6 +37,8 @@ pub struct TestCluster {
     pub(crate) ports: Vec<Port>,
     pub(crate) store: TestStore,
     pub(crate) dir: TempDir,
+    #[cfg(feature = "sqlx")]
+    pub(crate) database: Option<crate::database::TestDatabase>,
     /// Number of milliseconds by which the cluster clock has been advanced.
     pub(crate) clock_offset_ms: tokio::sync::watch::Sender<u64>,
 }

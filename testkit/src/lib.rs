@@ -16,12 +16,15 @@
 //!   serialization](Setup::encode_all_calls) of all calls.
 //! - [`TestCluster`] can move modules, kill nodes, partition the network and [upgrade](TestCluster::upgrade) the
 //!   application. [`TestStore`] injects store failures and latency.
+//! - With the `sqlx` feature, `Setup::postgres` gives the test a migrated PostgreSQL database of its own.
 //! - [`until`] and [`within`] wait for a condition, and panic with a descriptive message if they time out.
 //!
 //! The cluster consists of real nodes that communicate over loopback. Set `RUST_LOG=info` to see their logs.
 
 mod cluster;
 mod data;
+#[cfg(feature = "sqlx")]
+mod database;
 mod http;
 mod network;
 mod pause;

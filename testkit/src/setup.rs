@@ -19,6 +19,8 @@ pub struct Setup {
     settings: Vec<(String, String, Option<String>)>,
     pub(crate) app_hooks: Vec<AppHook>,
     pub(crate) encodes: bool,
+    #[cfg(feature = "sqlx")]
+    pub(crate) needs_database: bool,
     configure: Option<ConfigHook>,
     pub(crate) connect_admin: Arc<dyn Fn(SocketAddr) -> Channel + Send + Sync>,
 }
@@ -37,6 +39,8 @@ pub fn nodes(count: usize) -> Setup {
         settings: Vec::new(),
         app_hooks: Vec::new(),
         encodes: false,
+        #[cfg(feature = "sqlx")]
+        needs_database: false,
         configure: None,
         connect_admin: Arc::new(connection),
     };

@@ -51,8 +51,12 @@ impl Setup {
             store: TestStore::default(),
             clock_offset_ms: tokio::sync::watch::Sender::default(),
             dir: tempfile::tempdir().expect("failed to create a temporary directory"),
+            #[cfg(feature = "sqlx")]
+            database: None,
             setup: self,
         };
+        #[cfg(feature = "sqlx")]
+        cluster.create_database().await;
         let names: Vec<String> = (1..=count).map(|index| format!("n{index}")).collect();
         let (first, later) = names.split_at(initial);
         cluster.start_together(first).await;

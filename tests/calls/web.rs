@@ -100,7 +100,7 @@ pub(crate) fn router() -> Router {
         .route("/visits", get(visits))
         .layer(SessionManagerLayer::new(MemoryStore::default()))
         .layer(CompressionLayer::new())
-        .layer(CorsLayer::permissive())
+        .layer(CorsLayer::new().allow_origin(http::HeaderValue::from_static("https://partner.example")))
         .layer(SetResponseHeaderLayer::overriding(header::CACHE_CONTROL, HeaderValue::from_static("no-store")))
         .layer(outpost::web::routes(MatchedPath::as_str))
 }

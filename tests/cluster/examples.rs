@@ -1,244 +1,41 @@
 //! Tests that the examples preserve their data across moves, crashes and retries.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
-
 use futures_util::future::join_all;
-use ledger::{
-    store::{LedgerStore, StoreError},
-    v1::{BalanceRequest, EntriesRequest, LedgerHandle, PostRequest, TurnoverHandle, ledger_client::LedgerClient},
-};
-use outpost::{
-    Topic,
-    fence::{Dialect, Fence, FenceError},
-};
-use outpost_testkit::{until, within};
-use outpost_tests::{
-    cluster::{TestCluster, nodes},
-    postgres::Postgres,
-    stranger::H2Client,
-};
-use tokio::{task::JoinSet, time::sleep};
-use tonic::{Code, Status};
+use ledger::turnover::TurnoverHandle;
+use outpost_testkit::until;
+use outpost_tests::{cluster::nodes, postgres::Postgres, stranger::H2Client};
+use tonic::Code;
 
 // ---- The ledger ----
 
-/// Starts three nodes that share a database, with a short lease for fast failover.
-async fn ledgers(database: &Postgres) -> TestCluster {
-    let setup = nodes(3).initial_nodes(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s");
-    setup.set("store.url", &database.url()).set("modules.ledger.database", &database.url()).start(ledger::app).await
-}
-
-/// Background callers that post unique entries, retrying each one until it is acknowledged.
-#[derive(Debug)]
-struct Bookings {
-    tasks: JoinSet<()>,
-    stop: Arc<Mutex<bool>>,
-    booked: Arc<Mutex<BookingLog>>,
-}
-
-#[derive(Debug, Default)]
-struct BookingLog {
-    acknowledged: Vec<String>,
-    /// Errors from attempts that were retried.
-    failed: Vec<Status>,
-}
-
-const ACCOUNT: &str = "ada";
-
-impl Bookings {
-    /// Starts two callers on each node, one using a tonic client and one using a handle.
-    fn start(cluster: &TestCluster, nodes: &[String]) -> Self {
-        let mut bookings = Self { tasks: JoinSet::new(), stop: Arc::default(), booked: Arc::default() };
-        for node in nodes {
-            let client = LedgerClient::new(cluster.client(node));
-            bookings.caller(format!("{node} client"), move |request| {
-                let mut client = client.clone();
-                async move { client.post(request).await.map(drop) }
-            });
-            let handle: LedgerHandle = cluster.handle(node);
-            bookings.caller(format!("{node} handle"), move |request| {
-                let handle = handle.clone();
-                async move { handle.post(request).await.map(drop) }
-            });
-        }
-        bookings
-    }
-
-    fn caller<F>(&mut self, name: String, post: impl Fn(PostRequest) -> F + Send + Sync + 'static)
-    where
-        F: Future<Output = Result<(), Status>> + Send,
-    {
-        let stop = Arc::clone(&self.stop);
-        let booked = Arc::clone(&self.booked);
-        self.tasks.spawn(async move {
-            for number in 0.. {
-                if *stop.lock().unwrap_or_else(PoisonError::into_inner) {
-                    return;
-                }
-                let id = format!("{name} {number}");
-                let request = PostRequest { id: id.clone(), account: ACCOUNT.to_owned(), amount: 1 };
-                while let Err(status) = post(request.clone()).await {
-                    booked.lock().unwrap_or_else(PoisonError::into_inner).failed.push(status);
-                    // The host may be down, so back off before retrying.
-                    sleep(Duration::from_millis(20)).await;
-                }
-                booked.lock().unwrap_or_else(PoisonError::into_inner).acknowledged.push(id);
-            }
-        });
-    }
-
-    async fn more(&self, calls: usize) {
-        let acknowledged = || self.booked.lock().unwrap_or_else(PoisonError::into_inner).acknowledged.len();
-        let wanted = acknowledged() + calls;
-        until("more entries to be acknowledged", async || match acknowledged() {
-            done if done >= wanted => Ok(()),
-            done => Err(format!("{done} of {wanted}")),
-        })
-        .await;
-    }
-
-    async fn stop(mut self) -> BookingLog {
-        *self.stop.lock().unwrap_or_else(PoisonError::into_inner) = true;
-        while let Some(ended) = within("all callers to finish", self.tasks.join_next()).await {
-            ended.expect("callers should not panic");
-        }
-        std::mem::take(&mut *self.booked.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
-
-impl BookingLog {
-    /// Asserts that the ledger contains every acknowledged entry exactly once, and nothing else.
-    async fn assert_kept(&self, cluster: &TestCluster) {
-        let handle: LedgerHandle = cluster.handle(&cluster.node_names()[0]);
-        let entries = handle.entries(EntriesRequest { account: ACCOUNT.into() }).await.unwrap();
-        let mut there = entries.into_inner().ids;
-        let mut acknowledged = self.acknowledged.clone();
-        there.sort();
-        acknowledged.sort();
-        assert_eq!(there, acknowledged);
-        let balance = handle.balance(BalanceRequest { account: ACCOUNT.into() }).await.unwrap().into_inner().balance;
-        assert_eq!(balance, acknowledged.len() as i64);
-
-        let turnover: TurnoverHandle = cluster.handle(&cluster.node_names()[0]);
-        let credits =
-            async || turnover.get(BalanceRequest { account: ACCOUNT.into() }).await.unwrap().get_ref().credits;
-        // If the publisher crashed right after committing, its event is only picked up by the next outbox scan.
-        until("an event for every entry", async || match credits().await {
-            all if all >= acknowledged.len() as u64 => Ok(()),
-            some => Err(format!("{some} of {}", acknowledged.len())),
-        })
-        .await;
-        cluster.wait_idle().await;
-        assert_eq!(credits().await, acknowledged.len() as u64);
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
-async fn ledger_moves_without_lost_entry_or_failed_call_on_postgres() {
+async fn ledger_counts_each_entry_once_through_retries_and_a_crash_on_postgres() {
     let database = Postgres::database().await;
-    let cluster = ledgers(&database).await;
-    cluster.host_of("ledger").await;
-    let bookings = Bookings::start(&cluster, &cluster.node_names());
-    for round in 0..6 {
-        bookings.more(30).await;
-        cluster.move_module("ledger", ["n2", "n3", "n1"][round % 3]).await;
-    }
-    bookings.more(30).await;
-    let booked = bookings.stop().await;
-    assert!(booked.failed.is_empty(), "{:?}", booked.failed.first());
-    booked.assert_kept(&cluster).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn crash_loses_no_acknowledged_ledger_entry_on_postgres() {
-    let database = Postgres::database().await;
-    let mut cluster = ledgers(&database).await;
-    let home = cluster.host_of("ledger").await;
-    let others: Vec<String> = cluster.node_names().into_iter().filter(|name| *name != home).collect();
-    let bookings = Bookings::start(&cluster, &others);
-    bookings.more(30).await;
-    cluster.kill(&home);
-    bookings.more(30).await;
-    cluster.restart(&home).await;
-    bookings.more(30).await;
-    let booked = bookings.stop().await;
-    booked.assert_kept(&cluster).await;
-}
-
-fn entry(id: &str, amount: i64) -> PostRequest {
-    PostRequest { id: id.to_owned(), account: ACCOUNT.to_owned(), amount }
-}
-
-fn fence(epoch: u64) -> Fence {
-    Fence::detached("ledger", "blue", epoch).unwrap()
-}
-
-/// Opens the ledger's store without a node. The fence table exists, but is empty.
-async fn ledger_store(database: &Postgres) -> LedgerStore {
-    database.sql(&format!("SET ROLE shop; {}", Dialect::Postgres.table())).await;
-    LedgerStore::new(&database.url(), Topic::detached()).unwrap()
-}
-
-#[tokio::test]
-async fn ledger_books_an_id_once_and_only_for_its_owner_on_postgres() {
-    let database = Postgres::database().await;
-    let store = ledger_store(&database).await;
-    let early = store.post(&fence(4), &entry("1", 10)).await;
-    assert!(matches!(early, Err(StoreError::Fenced(FenceError::Behind { ours: 4, .. }))), "{early:?}");
-    store.raise(&fence(4)).await.unwrap();
-    store.raise(&fence(4)).await.unwrap();
-    for (id, balance) in [("1", 10), ("2", 20), ("1", 10)] {
-        assert_eq!(store.post(&fence(4), &entry(id, 10)).await.unwrap(), balance);
-    }
-    assert!(matches!(store.post(&fence(4), &entry("1", 11)).await, Err(StoreError::DuplicateId)));
-    assert!(matches!(store.post(&fence(4), &entry("3", i64::MAX)).await, Err(StoreError::Overflow)));
-
-    store.raise(&fence(5)).await.unwrap();
-    for late in [store.post(&fence(4), &entry("4", 10)).await.map(drop), store.raise(&fence(4)).await] {
-        assert!(matches!(late, Err(StoreError::Fenced(FenceError::Replaced { ours: 4, stored: 5, .. }))), "{late:?}");
-    }
-    assert_eq!(store.post(&fence(5), &entry("5", 10)).await.unwrap(), 30);
-    assert_eq!(store.ids(ACCOUNT).await.unwrap(), ["1", "2", "5"]);
-}
-
-/// Several owners write concurrently, each assuming that it is the only one.
-#[tokio::test]
-async fn racing_ledger_owners_lose_no_acknowledged_entry_on_postgres() {
-    const OWNERS: u64 = 6;
-    let database = Postgres::database().await;
-    let store = ledger_store(&database).await;
-    let own = async |epoch: u64| {
-        // Each owner starts once its predecessor is writing. Raising the fence terminates the previous owner's session,
-        // so an owner stops on any error.
-        let before = format!("{}-", epoch - 1);
-        until("an entry from the previous owner", async || {
-            let ids = store.ids(ACCOUNT).await.unwrap_or_default();
-            if epoch == 1 || ids.iter().any(|id| id.starts_with(&before)) { Ok(()) } else { Err(format!("{ids:?}")) }
-        })
-        .await;
-        let own_store = LedgerStore::new(&database.url(), Topic::detached()).unwrap();
-        own_store.raise(&fence(epoch)).await.unwrap();
-        let mut acknowledged = Vec::new();
-        while epoch < OWNERS || acknowledged.len() < 5 {
-            let id = format!("{epoch}-{}", acknowledged.len());
-            if own_store.post(&fence(epoch), &entry(&id, 1)).await.is_err() {
-                break;
-            }
-            acknowledged.push(id);
-        }
-        acknowledged
+    let mut cluster = nodes(3).set("store.url", &database.url()).start(ledger::app).await;
+    let post = async |cluster: &outpost_testkit::TestCluster, node: &str, key: usize, amount: i32| {
+        let request = http::Request::post("/Ledger/post")
+            .header("content-type", "application/json")
+            .header("idempotency-key", key)
+            .body(format!(r#"{{"account": "ada", "amount": {amount}}}"#));
+        cluster.http(node, request.unwrap()).await
     };
-    let acknowledged = within("all owners", join_all((1..=OWNERS).map(own))).await;
-    assert_eq!(acknowledged[OWNERS as usize - 1].len(), 5, "the last owner should never be fenced");
-    let booked = store.ids(ACCOUNT).await.unwrap();
-    assert!(booked.is_sorted_by_key(|id| id.as_bytes()[0]), "an owner wrote after its successor: {booked:?}");
-    for id in acknowledged.concat() {
-        assert!(booked.contains(&id), "{id} was lost");
+    let first = join_all((0..20).map(|key| post(&cluster, "n1", key, 10))).await;
+    cluster.kill("n1");
+    let again = join_all((0..20).map(|key| post(&cluster, "n2", key, 10))).await;
+    for (first, again) in first.iter().zip(&again) {
+        assert_eq!((again.status().as_u16(), again.body()), (200, first.body()));
     }
-    assert_eq!(store.balance(ACCOUNT).await.unwrap(), booked.len() as i64);
+    assert!(post(&cluster, "n3", 0, 11).await.body().contains("different request"));
+    assert!(post(&cluster, "n3", 20, -201).await.body().contains("too low"));
+    assert_eq!(post(&cluster, "n3", 21, -50).await.body(), "150");
+
+    let turnover: TurnoverHandle = cluster.handle("n2");
+    until("an event for every entry", async || match turnover.get("ada").await {
+        Ok(totals) if (totals.credits, totals.debits) == (200, 50) => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+    .await;
+    assert_eq!(database.sql("SELECT count(*) FROM entries").await, ["21"]);
 }
 
 // ---- The wallets ----

@@ -10,3 +10,4 @@ mod query_histories;
 mod rooms;
 mod saga_histories;
 mod shards;
+mod sql;

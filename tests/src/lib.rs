@@ -2,6 +2,7 @@
 //!
 //! The crate root provides a scriptable service that covers all four gRPC call types and counts its calls.
 
+pub mod adopted;
 pub mod authority;
 pub mod chat;
 pub mod clients;
@@ -25,6 +26,7 @@ pub mod measure;
 pub mod nameserver;
 #[cfg(target_os = "linux")]
 pub mod network;
+pub mod orders;
 pub mod outside;
 pub mod parts;
 pub mod ports;

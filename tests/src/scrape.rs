@@ -48,7 +48,12 @@ pub async fn scrape(node: &Node) -> Scrape {
 pub async fn get(at: SocketAddr, path: &str, accept: &str) -> std::io::Result<(String, String)> {
     let asking = async {
         let mut stream = TcpStream::connect(at).await?;
-        stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: node\r\naccept: {accept}\r\n\r\n").as_bytes()).await?;
+        stream
+            .write_all(
+                format!("GET {path} HTTP/1.1\r\nhost: node\r\nconnection: close\r\naccept: {accept}\r\n\r\n")
+                    .as_bytes(),
+            )
+            .await?;
         let mut response = String::new();
         stream.read_to_string(&mut response).await?;
         let (head, text) = response.split_once("\r\n\r\n").ok_or(std::io::ErrorKind::UnexpectedEof)?;

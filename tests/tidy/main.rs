@@ -143,7 +143,7 @@ fn placement_depends_on_no_runtime_and_no_random_source() {
 /// If a code block starts with a file name comment, each of its paragraphs must appear in that file.
 #[test]
 fn code_quoted_in_docs_exists_in_the_sources() {
-    let pages = [("state", 2), ("testing", 7), ("shards", 1), ("entities", 4), ("events", 4)];
+    let pages = [("state", 1), ("testing", 7), ("shards", 1), ("entities", 4), ("events", 3), ("sql", 1)];
     let pages = pages.map(|(name, count)| (format!("docs/{name}.md"), count));
     for (path, count) in pages {
         let page = read(&path);
@@ -353,7 +353,7 @@ fn doc_comments_begin_with_their_subject() {
         "See", "...",
     ];
     let sources = files(&[".rs"]).into_iter().filter(|file| {
-        ["node/", "identity/", "json/", "placement/", "proto/src"].iter().any(|it| file.starts_with(it))
+        ["node/", "database/", "identity/", "json/", "placement/", "proto/src"].iter().any(|it| file.starts_with(it))
     });
     let mut all = 0;
     let mut without = Vec::new();

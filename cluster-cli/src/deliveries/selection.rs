@@ -46,17 +46,10 @@ impl DeliverySelection {
             )));
         }
         let module = names::module(&admin.cluster().await?, module)?.name.clone();
-        let program = admin.describe().await?;
-        let mut modules = vec![module.clone()];
-        // If a module has its own tables, its calls are delivered by a companion module, while its jobs remain with the
-        // module itself.
-        if filter.kind.is_empty() || filter.kind == DeliveryKind::Call.as_str() {
-            modules.extend(names::companion(&program, &module));
-        }
         if names_method(&filter) {
-            filter.name = names::method_path(&program, &filter.name);
+            filter.name = names::method_path(&admin.describe().await?, &filter.name);
         }
-        Ok(Self { modules, filter, problems: Vec::new() })
+        Ok(Self { modules: vec![module], filter, problems: Vec::new() })
     }
 
     /// Selects the senders of the method in `filter` or, if it has no method, the modules that have dead letters.

@@ -188,11 +188,10 @@ pub(super) fn lag(lag_ms: Option<u64>) -> String {
 fn subscriptions(program: DescribeResponse) -> Vec<EventSubscription> {
     let mut all = Vec::new();
     for module in program.modules {
-        let from = if module.dispatcher.is_empty() { module.name } else { module.dispatcher };
         for subscriber in module.subscribers {
             all.push(EventSubscription {
                 event: subscriber.event,
-                from: from.clone(),
+                from: module.name.clone(),
                 to: subscriber.module,
                 method: subscriber.method,
             });

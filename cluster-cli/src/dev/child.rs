@@ -32,7 +32,10 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// Everything needed to spawn a node.
 pub(super) struct SpawnConfig {
     pub(super) path: PathBuf,
+    /// Outpost's flags. They are passed in the environment, because the program may have a command line of its own.
+    pub(super) flags: Vec<String>,
     pub(super) arguments: Vec<OsString>,
+    pub(super) database_url: Option<String>,
     /// The cluster secret. It is passed in the environment, because other users can see the arguments.
     pub(super) secret: Option<String>,
     /// Whether to force colored logs even though the node writes to a pipe.
@@ -73,6 +76,10 @@ impl Child {
             Some(value) => command.env(secret::VARIABLE, value),
             None => command.env_remove(secret::VARIABLE),
         };
+        command.env("OUTPOST_FLAGS", program.flags.join("\n"));
+        if let Some(url) = &program.database_url {
+            command.env("DATABASE_URL", url);
+        }
         if program.colors {
             command.env("CLICOLOR_FORCE", "1");
         }

@@ -8,7 +8,7 @@ use crate::args::dev::Setting;
 /// Targets are matched by prefix, so a plain `outpost` would also silence an application named `outpost_demo`.
 const LOG_FILTER: &str = "info,outpost::=warn,outpost_call=warn,outpost_cluster=warn,outpost_core=warn,\
     outpost_entity=warn,outpost_module=warn,outpost_postgres=warn,outpost_security=warn,outpost_server=warn,\
-    outpost_sqlite=warn,outpost_store=warn";
+    outpost_sqlite=warn,outpost_sqlx=warn,outpost_store=warn";
 
 #[derive(Debug)]
 pub(super) struct NodeFlags<'a> {
@@ -42,6 +42,7 @@ impl NodeFlags<'_> {
         // Let a node become ready even if a module fails to start, so that we can report the failure and roll out the
         // next build.
         set("health.check_modules=false".to_owned());
+        set("sql.enforce_schemas=true".to_owned());
         set(format!("node.name={}", name(self.node)));
         // The user's settings go last so that they override ours.
         for Setting(setting) in self.settings {
@@ -82,6 +83,8 @@ mod tests {
                 "health.listen=127.0.0.1:7013",
                 "--set",
                 "health.check_modules=false",
+                "--set",
+                "sql.enforce_schemas=true",
                 "--set",
                 "node.name=node-2",
                 "--set",

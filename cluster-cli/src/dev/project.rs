@@ -4,12 +4,14 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::Stdio,
+    sync::Arc,
 };
 
 use serde::Deserialize;
 use tokio::process::Command;
 use walkdir::{DirEntry, WalkDir};
 
+use super::database::ProjectDatabase;
 use crate::{args::dev::DevArgs, error::dev::DevError};
 
 #[derive(Debug)]
@@ -18,6 +20,10 @@ pub(super) struct Project {
     root: PathBuf,
     /// Extra flags for `cargo build`.
     flags: Vec<String>,
+    /// The directory of the package's migrations.
+    migrations: PathBuf,
+    /// Set if the project uses SQL.
+    pub(super) database: Option<Arc<ProjectDatabase>>,
 }
 
 /// The part of cargo's JSON output that we need.
@@ -28,15 +34,17 @@ struct CargoMessage {
 
 impl Project {
     pub(super) async fn find(args: &DevArgs) -> Result<Self, DevError> {
-        let found = cargo(&["locate-project", "--workspace", "--message-format=plain"]).output().await;
-        let found = found.map_err(DevError::NoCargo)?;
-        if !found.status.success() {
-            let message = String::from_utf8_lossy(&found.stderr);
-            return Err(DevError::NoProject(message.trim().trim_start_matches("error: ").to_owned()));
-        }
-        let mut root = PathBuf::from(String::from_utf8_lossy(&found.stdout).trim());
-        root.pop();
-        Ok(Self { root, flags: flags(args) })
+        let migrations = locate(&[]).await?.join("migrations");
+        Ok(Self { root: locate(&["--workspace"]).await?, flags: flags(args), migrations, database: None })
+    }
+
+    /// Returns `true` if the project has turned on Outpost's `sqlx` feature.
+    pub(super) async fn uses_sql(&self) -> Result<bool, DevError> {
+        let mut command = cargo(&["tree", "--edges=normal", "--prefix=none"]);
+        command.args(self.flags.iter().filter(|flag| flag.starts_with("--features")));
+        // If this fails, so will the build, which reports the error.
+        let tree = command.output().await.map_err(DevError::NoCargo)?.stdout;
+        Ok(String::from_utf8_lossy(&tree).lines().any(|line| line.starts_with("outpost-sqlx ")))
     }
 
     /// Builds the project and returns the path of its binary.
@@ -44,6 +52,10 @@ impl Project {
     /// Cargo prints compiler warnings and errors directly to stderr, along with its progress unless `quiet` is set.
     pub(super) async fn build(&self, quiet: bool) -> Result<PathBuf, DevError> {
         let mut command = cargo(&["build", "--message-format=json-render-diagnostics"]);
+        if let Some(database) = &self.database {
+            database.migrate(&self.migrations).await?;
+            command.env("DATABASE_URL", &database.server.url);
+        }
         if quiet {
             command.arg("--quiet");
         }
@@ -75,9 +87,23 @@ impl Project {
         };
         let files = WalkDir::new(&self.root).into_iter().filter_entry(should_visit).flatten().map(DirEntry::into_path);
         files.filter(|file| {
-            file.ends_with("Cargo.toml") || file.extension().is_some_and(|it| it == "rs" || it == "proto")
+            file.ends_with("Cargo.toml")
+                || file.extension().is_some_and(|it| it == "rs" || it == "proto" || it == "sql")
         })
     }
+}
+
+/// Returns the directory of the current package, or of its workspace.
+async fn locate(flags: &[&str]) -> Result<PathBuf, DevError> {
+    let found = cargo(&["locate-project", "--message-format=plain"]).args(flags).output().await;
+    let found = found.map_err(DevError::NoCargo)?;
+    if !found.status.success() {
+        let message = String::from_utf8_lossy(&found.stderr);
+        return Err(DevError::NoProject(message.trim().trim_start_matches("error: ").to_owned()));
+    }
+    let mut dir = PathBuf::from(String::from_utf8_lossy(&found.stdout).trim());
+    dir.pop();
+    Ok(dir)
 }
 
 /// Returns the command-line flags that should be forwarded to `cargo build`.

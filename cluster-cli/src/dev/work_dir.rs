@@ -43,7 +43,7 @@ impl WorkDir {
             // Failure is harmless, since a leftover copy only wastes disk space.
             fs::remove_dir_all(build).ok();
         }
-        Ok(Self { path, is_new: !dir.join(STORE).exists(), lock })
+        Ok(Self { path, is_new: !dir.join(STORE).exists() && !dir.join("postgres").exists(), lock })
     }
 
     /// Returns the cluster secret, generating it on first use.

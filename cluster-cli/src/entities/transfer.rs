@@ -22,7 +22,6 @@ use crate::{
     },
     error::CliError,
     modify::resolve_author,
-    names,
     output::Output,
     status::printable,
     text::count,
@@ -63,15 +62,11 @@ pub(super) async fn export(args: &ExportArgs, out: &mut Output) -> Result<(), Cl
 /// With `--leave-pending`, this prints a warning instead.
 async fn check_pending(entities: &EntityClient, args: &ExportArgs) -> Result<(), CliError> {
     let EntityClient { admin, module } = entities;
-    let companion = names::companion(&admin.describe().await?, module);
-    let mut pending = 0;
-    for sender in std::iter::once(module).chain(&companion) {
-        let request = EntitiesRequest { module: sender.clone(), limit: 1, count: true, ..EntitiesRequest::default() };
-        let response = with_retries(async || {
-            admin.get("the pending call count request", admin.client().entities(request.clone())).await
-        });
-        pending += response.await?.pending_calls;
-    }
+    let request = EntitiesRequest { module: module.clone(), limit: 1, count: true, ..EntitiesRequest::default() };
+    let response = with_retries(async || {
+        admin.get("the pending call count request", admin.client().entities(request.clone())).await
+    });
+    let pending = response.await?.pending_calls;
     if pending == 0 {
         return Ok(());
     }

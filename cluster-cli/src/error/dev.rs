@@ -2,6 +2,8 @@
 
 use std::{io, net::SocketAddr, path::PathBuf};
 
+use outpost_database::{local::LocalServerError, migrate::MigrationError};
+
 use crate::exit;
 
 /// An error from building or running a local cluster.
@@ -24,6 +26,14 @@ pub(crate) enum DevError {
     NoBinary,
     #[error("the project has multiple binaries ({programs}); select one with --bin")]
     MultipleBinaries { programs: String },
+    #[error(transparent)]
+    NoDatabase(#[from] LocalServerError),
+    #[error("`DATABASE_URL` is not a PostgreSQL URL: {0}")]
+    DatabaseUrl(sqlx::Error),
+    #[error("failed to read the migrations in `{}`: {error}", dir.display())]
+    Migrations { dir: PathBuf, error: sqlx::migrate::MigrateError },
+    #[error(transparent)]
+    Migration(#[from] MigrationError),
     #[error("build failed")]
     BuildFailed,
     #[error(
@@ -38,7 +48,7 @@ pub(crate) enum DevError {
     Dir { path: PathBuf, error: io::Error },
     #[error(
         "`{path}` is in use by another `outpost dev`; stop it, or choose a different directory with --dir\n  if it \
-         was killed, its nodes may still be running; stop them with: pkill -f '{path}/store.db'"
+         was killed, its nodes may still be running; stop them with: fuser -k '{path}/lock'"
     )]
     DirInUse { path: String },
     #[error("path `{}` cannot be used in node settings because it is not valid UTF-8", path.display())]
@@ -60,11 +70,15 @@ impl DevError {
             | Self::NoCargo(_)
             | Self::NoProject(_)
             | Self::NoBinary
+            | Self::NoDatabase(_)
+            | Self::DatabaseUrl(_)
             | Self::MultipleBinaries { .. }
             | Self::NoPorts { .. }
             | Self::DirInUse { .. }
             | Self::Path { .. } => exit::USAGE,
             Self::BuildFailed
+            | Self::Migrations { .. }
+            | Self::Migration(_)
             | Self::Listen { .. }
             | Self::Copy { .. }
             | Self::Dir { .. }

@@ -13,7 +13,7 @@ use tokio::{
 /// An application that prints its arguments, secret and PID, and exits cleanly on SIGTERM.
 const APPLICATION: &str = "#!/bin/sh
 trap 'echo bye; exit 0' TERM
-echo \"args $*\"
+echo args $OUTPOST_FLAGS $*
 echo \"secret $OUTPOST_CLUSTER__SECRET\"
 echo \"pid $$\"
 while :; do sleep 0.05; done
@@ -171,7 +171,7 @@ async fn unexpected_node_exit_is_reported() {
 #[tokio::test]
 async fn node_restarts_with_override_after_incompatible_state_change() {
     let program = r#"#!/bin/sh
-case "$*" in *schema:cart:01*) echo "it is allowed"; exit 2;; esac
+case "$OUTPOST_FLAGS" in *schema:cart:01*) echo "it is allowed"; exit 2;; esac
 echo 'set `cluster.allow_incompatible = ["schema:cart:01"]`' >&2
 exit 2
 "#;
@@ -248,7 +248,7 @@ async fn orphaned_node_keeps_directory_locked() {
     let again = outpost(&["dev", "--dir", "data", "--", "./application"]).current_dir(&*dev.dir).spawn().unwrap();
     let refused = output(again).await;
     Command::new("kill").args(["-KILL", &pid]).status().await.unwrap();
-    assert!(refused.failed(2).contains("may still be running; stop them with: pkill"));
+    assert!(refused.failed(2).contains("may still be running; stop them with: fuser"));
 }
 
 #[tokio::test]

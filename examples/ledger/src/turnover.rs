@@ -2,32 +2,34 @@
 
 use outpost::Entity;
 use serde::{Deserialize, Serialize};
-use tonic::Status;
 
-use crate::v1::{BalanceRequest, Posted, TurnoverResponse, turnover_server::KeyedTurnover};
+use crate::accounts::Posted;
 
+/// The totals of one account.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Totals {
-    credits: u64,
-    debits: u64,
+pub struct Totals {
+    /// The sum of the positive entries.
+    pub credits: u64,
+    /// The sum of the negative entries, without its sign.
+    pub debits: u64,
 }
 
-pub(crate) struct Turnover;
+/// The service that keeps the totals, with one entity for each account.
+#[derive(Debug)]
+pub struct Turnover;
 
-impl KeyedTurnover for Turnover {
-    type State = Totals;
-
-    async fn get(&self, totals: &Entity<Totals>, _: BalanceRequest) -> Result<TurnoverResponse, Status> {
-        Ok(TurnoverResponse { credits: totals.credits, debits: totals.debits })
+#[outpost::service]
+impl Turnover {
+    /// Returns the account's totals.
+    pub async fn get(&self, totals: &Entity<Totals>) -> Totals {
+        Totals::clone(totals)
     }
 
-    /// Adds an entry to the account's totals.
-    ///
-    /// There is no need to deduplicate, because an event is applied to a durable entity exactly once.
-    async fn on_posted(&self, totals: &mut Entity<Totals>, posted: Posted) -> Result<(), Status> {
+    /// Adds an entry to the account's totals. A durable entity receives each event exactly once.
+    #[subscribe(key = posted.account)]
+    pub async fn on_posted(&self, totals: &mut Entity<Totals>, posted: Posted) {
         let total = if posted.amount < 0 { &mut totals.debits } else { &mut totals.credits };
-        *total = total.saturating_add(posted.amount.unsigned_abs());
-        Ok(())
+        *total = total.saturating_add(posted.amount.unsigned_abs().into());
     }
 }

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use clap::{Arg, ArgMatches};
 use outpost_call::observe::app_metrics::Metrics;
 use outpost_core::config::Configuration;
-use outpost_module::{NodeFactoryInputs, StartError, build_resources};
+use outpost_module::{NodeFactoryInputs, Resources, StartError, build_resources};
 
-use super::{exit, log, report, runtime};
+use super::{block_on, exit, log, report};
 use crate::node::{
     app::App,
     functions::{CustomCommand, needed_by},
@@ -30,17 +30,24 @@ pub(super) fn run(
     matches: &ArgMatches,
     loaded: Configuration,
 ) -> Result<ExitCode, StartError> {
-    log::to_stderr(&loaded.settings.log, false);
-    let Some(runtime) = runtime(&app.name, &loaded.settings) else { return Ok(ExitCode::from(exit::FAILED)) };
+    log::to_stderr(&loaded, false);
     let arguments = matches.get_many(ARGUMENTS).unwrap_or_default().cloned().collect();
     let metrics = Metrics::default();
     let limit = loaded.settings.node.start_timeout.get();
-    runtime.block_on(async {
-        let resources = build_resources(needed_by(function, &app.providers), loaded.resources, &metrics, limit).await?;
+    let settings = loaded.settings.clone();
+    block_on(&settings, async {
+        let providers = needed_by(function, &app.providers);
+        #[cfg_attr(not(feature = "sqlx"), expect(unused_mut, reason = "only a database is added"))]
+        let mut resources = Resources::default();
+        #[cfg(feature = "sqlx")]
+        if function.requirements.uses_db || providers.iter().any(|provider| provider.requirements.uses_db) {
+            resources.add(std::sync::Arc::new(app.connect_for_command(&loaded).await?));
+        }
+        let resources = build_resources(resources, providers, loaded.resources, &metrics, limit).await?;
         let Err(error) = function.run(NodeFactoryInputs { config: None, resources, metrics, arguments }).await else {
             return Ok(ExitCode::SUCCESS);
         };
         report(&app.name, &format!("command `{}` failed: {error}", function.name));
         Ok(ExitCode::from(exit::FAILED))
-    })
+    })?
 }

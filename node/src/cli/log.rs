@@ -3,14 +3,20 @@
 use std::io::{self, IsTerminal as _};
 
 use outpost_call::context::trace::Trace;
-use outpost_core::config::{LogFormat, LogSettings};
+use outpost_core::config::{Configuration, LogFormat};
 use tracing_subscriber::{EnvFilter, Layer as _, layer::SubscriberExt as _, util::SubscriberInitExt as _};
 
 /// Default filter directives for noisy dependencies, which `log.filter` can override.
 const QUIET_TARGETS: &str = "chitchat=warn,h2=warn,hyper=warn";
 
-pub(super) fn to_stderr(settings: &LogSettings, exports_spans: bool) {
-    let filter = EnvFilter::new(format!("{QUIET_TARGETS},{}", settings.filter));
+pub(super) fn to_stderr(configuration: &Configuration, exports_spans: bool) {
+    let settings = &configuration.settings.log;
+    let origin = configuration.origin("log.filter");
+    let directives = match std::env::var("RUST_LOG") {
+        Ok(directives) if !directives.is_empty() && (origin == "default" || origin.contains("--default")) => directives,
+        _ => settings.filter.clone(),
+    };
+    let filter = EnvFilter::new(format!("{QUIET_TARGETS},{directives}"));
     let format = settings.format;
     // `outpost dev` reads the log through a pipe but displays it on a terminal, so it needs a way to force colors:
     // https://bixense.com/clicolors

@@ -4,7 +4,10 @@ use std::process::ExitCode;
 
 use clap::Args;
 use outpost_core::config::SchemaName;
-use outpost_store::migrations::{MIGRATIONS, postgres_script};
+use outpost_store::{
+    entity_views,
+    migrations::{MIGRATIONS, postgres_script},
+};
 
 use super::print;
 
@@ -50,9 +53,9 @@ fn role(name: &str) -> Result<String, RoleError> {
     Ok(name.to_owned())
 }
 
-pub(super) fn run(args: &StoreSchemaArgs) -> ExitCode {
+pub(super) fn run(args: &StoreSchemaArgs, durable_modules: &[&str]) -> ExitCode {
     let schema = &args.schema;
-    let migrations = postgres_script(MIGRATIONS, schema);
+    let migrations = postgres_script(MIGRATIONS, schema) + &entity_views::script(schema, durable_modules);
     let version = MIGRATIONS.len();
     let grants = args.grant.as_ref().map(|role| grants(&migrations, schema, role)).unwrap_or_default();
     print(&format!(
@@ -66,10 +69,10 @@ pub(super) fn run(args: &StoreSchemaArgs) -> ExitCode {
 /// Returns statements that let `role` use everything that `migrations` creates, and nothing else in the schema.
 fn grants(migrations: &str, schema: &SchemaName, role: &str) -> String {
     let mut script = format!("\nGRANT USAGE ON SCHEMA \"{schema}\" TO \"{role}\";\n");
-    for (kind, privileges) in
-        [("TABLE", "SELECT, INSERT, UPDATE, DELETE"), ("SEQUENCE", "USAGE, SELECT"), ("FUNCTION", "EXECUTE")]
+    for (kind, privileges) in [("TABLE", "SELECT, INSERT, UPDATE, DELETE"), ("VIEW", "SELECT"), ("FUNCTION", "EXECUTE")]
     {
         for name in created(migrations, kind) {
+            let kind = if kind == "VIEW" { "TABLE" } else { kind };
             script += &format!("GRANT {privileges} ON {kind} {name} TO \"{role}\";\n");
         }
     }

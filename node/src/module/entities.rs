@@ -102,7 +102,7 @@ impl Module {
     pub fn versions<T: EntityState>(mut self, versions: Versions<T>) -> Self {
         self.declare_versions::<T>(format!(".versions({versions:?})"));
         for state in self.states.iter_mut().filter(|state| state.entity_type == Some(TypeId::of::<T>())) {
-            *state = StateFactory { limits: state.limits, ..state_factory(state.parameter, versions.clone()) };
+            *state = StateFactory { limits: state.limits, ..state_factory(versions.clone()) };
         }
         self
     }
@@ -279,7 +279,6 @@ impl Module {
             state_type: self.stored_type()?,
             versions: self.states.first()?.versions.clone()?,
             data: &self.data,
-            is_dispatcher: self.delivers_for.is_some(),
         })
     }
 }

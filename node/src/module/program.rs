@@ -68,14 +68,18 @@ impl Module {
         errors
     }
 
-    /// Checks that the module's readers exist, and that each of its `Queries` parameters refers to exactly one module.
+    /// Checks that the readers of the module's entities and views exist, and that each of its `Queries` parameters refers to exactly one module.
     fn query_errors(&self, program: &[Module]) -> Vec<(&'static str, String)> {
         let mut errors = Vec::new();
-        for reader in &self.data.readers {
+        let entity_readers = self.data.readers.iter().map(|reader| ("readable_by", reader));
+        for (key, reader) in entity_readers.chain(self.view_readers.iter().map(|(_, reader)| ("publish_view", reader)))
+        {
             if !program.iter().any(|module| module.name == *reader) {
-                errors.push(("readable_by", format!("module `{reader}` is not registered")));
+                errors.push((key, format!("module `{reader}` is not registered")));
             }
         }
+        #[cfg(feature = "sqlx")]
+        errors.extend(self.schema_conflict(program));
         for StateType { id, name } in self.data.queried.iter().filter(|it| self.stored_type() != Some(it.id)) {
             let owners: Vec<&Module> = program.iter().filter(|module| module.stored_type() == Some(*id)).collect();
             let readable = owners.iter().filter(|owner| owner.data.readers.contains(&self.name)).count();
@@ -156,7 +160,10 @@ impl Program {
                 errors.push(ProgramError::InvalidValue { module: name.clone(), key, problem });
             }
             let called = calls.entry(name.clone()).or_default();
-            for dependency in &module.depends_on {
+            let publishers =
+                modules.iter().filter(|it| it.view_readers.iter().any(|(_, reader)| *reader == module.name));
+            let publishers: Vec<_> = publishers.map(|it| Dependency::Module(it.name.clone())).collect();
+            for dependency in module.depends_on.iter().chain(&publishers) {
                 match resolve(dependency, &served, &names) {
                     // A module can call itself through its own handle, which does not count as a dependency.
                     Some(dependency) if dependency == name => {}

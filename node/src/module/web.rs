@@ -118,8 +118,8 @@ impl Module {
     /// forgery (CSRF).
     ///
     /// By default, the node responds with `403 Forbidden` to cross-origin WebSocket handshakes and to cross-origin
-    /// requests with an unsafe method such as `POST`. Where possible, list trusted origins in `ingress.allowed_origins`
-    /// instead of calling this method. Neither is needed for webhooks or other non-browser clients.
+    /// requests with an unsafe method such as `POST`. Where possible, allow trusted origins with a `CorsLayer` or in
+    /// `ingress.allowed_origins` instead of calling this method. None of this is needed for webhooks or other non-browser clients.
     ///
     /// ```
     /// use outpost::{BoxError, Module, web::WebService};

@@ -20,7 +20,8 @@ use crate::module::{Module, program::Program};
 /// An application composed of modules.
 ///
 /// Register modules and resources with the builder methods, then call [`App::main`] to run the application as a
-/// process, or [`App::start`] to start a node on an existing runtime.
+/// process. A program that has its own command line calls [`App::serve`], and one that has its own listener calls
+/// [`App::embed`].
 ///
 /// ```no_run
 /// # use outpost_docs::{counter, site};
@@ -41,6 +42,8 @@ pub struct App {
     pub(crate) providers: Vec<NodeFunction>,
     pub(crate) commands: Vec<CustomCommand>,
     pub(crate) interceptors: Interceptors,
+    #[cfg(feature = "sqlx")]
+    pub(crate) sql: super::sql::SqlOptions,
     pub(crate) switch: Option<Arc<dyn NetworkSwitch>>,
     /// Test hook: skew of this node's clock, in milliseconds.
     pub(crate) clock_error: Arc<AtomicI64>,
@@ -64,6 +67,8 @@ impl App {
             providers: Vec::new(),
             commands: Vec::new(),
             interceptors: Vec::new(),
+            #[cfg(feature = "sqlx")]
+            sql: super::sql::SqlOptions::default(),
             switch: None,
             clock_error: Arc::default(),
             clock_offset: tokio::sync::watch::Sender::default(),
@@ -76,9 +81,7 @@ impl App {
     #[must_use]
     #[expect(clippy::should_implement_trait, reason = "this is a builder method, and `app + module` would not chain")]
     pub fn add(mut self, module: Module) -> Self {
-        let dispatcher = module.dispatcher();
         self.modules.push(module);
-        self.modules.extend(dispatcher);
         self
     }
 
@@ -164,6 +167,20 @@ impl App {
         self
     }
 
+    /// Returns the names of the modules that have durable entities.
+    pub(crate) fn durable_modules(&self) -> Vec<&str> {
+        self.modules.iter().filter(|module| module.uses_store()).map(|module| module.name.as_str()).collect()
+    }
+
+    /// Returns `true` if the application has tables of its own, which are in the same database as the store.
+    pub(crate) fn uses_db(&self) -> bool {
+        #[cfg(feature = "sqlx")]
+        if self.sql.is_set() {
+            return true;
+        }
+        self.modules.iter().any(Module::uses_db) || self.providers.iter().any(|it| it.requirements.uses_db)
+    }
+
     /// Validates the registered modules, resources and commands without running any of their code.
     pub(crate) fn program(&self) -> Result<Program, StartError> {
         let errors = functions::validate(self);
@@ -188,6 +205,8 @@ impl App {
         let modules: Vec<_> =
             self.modules.iter().map(|module| (module.name.as_str(), module.factory().config)).collect();
         let resources: Vec<_> = self.providers.iter().map(|it| (it.name.as_str(), it.requirements.config)).collect();
+        #[cfg(feature = "sqlx")]
+        let sources = &self.with_default_database(sources);
         Configuration::load(sources, &modules, &resources).map_err(StartError::Config)
     }
 

@@ -104,9 +104,8 @@ pub(super) fn assemble(
     let info = Arc::new(info);
     let runnables = runnables(app, program, configs, &info, &waits, settings, store);
     let methods = Arc::new(subscribers::method_routes(app));
-    let postgres_schema = store.and_then(|store| store.database.engine.schema());
     for (module, name) in app.modules.iter().zip(&program.names) {
-        if let Some(routes) = subscribers::routes(module, app, program, &methods, postgres_schema) {
+        if let Some(routes) = subscribers::routes(module, name, app, program, &methods) {
             runnables[name].shared.get_or_insert_with(|| routes);
         }
     }
@@ -398,7 +397,6 @@ fn node_info(
             mount: Some(mounts.join(", ")).filter(|mounts| !mounts.is_empty()),
             calls: program.calls[name].iter().map(ToString::to_string).collect(),
             subscribers: subscribers::of(module, app),
-            dispatcher: module.dispatcher().map(|dispatcher| dispatcher.name),
             catalog: None,
         });
     }

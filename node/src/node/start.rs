@@ -105,7 +105,11 @@ pub(super) async fn wire(
     Box::pin(startup.follow_issuer_keys()).await?;
     // Check that the database is ours before the application's own code gets to use it.
     let log = Box::pin(startup.open_log()).await?;
-    let resources = startup.build_resources(resource_configs).await?;
+    startup.storage.create_entity_views(&app).await;
+    let resources = Resources::default();
+    #[cfg(feature = "sqlx")]
+    let resources = Box::pin(startup.open_database(&log, &workload.runnables, resources)).await?;
+    let resources = startup.build_resources(resources, resource_configs).await?;
     let cluster = startup.join(listeners.cluster, log).await?;
     let traces = export.map(|export| startup.export_traces(export, &cluster));
 
@@ -296,9 +300,37 @@ impl<'a> Startup<'a> {
         Ok(log)
     }
 
-    async fn build_resources(&self, configs: ModuleValues) -> Result<Resources, StartError> {
+    /// Opens and migrates the application's own database if it has one, and adds it to `resources`.
+    #[cfg(feature = "sqlx")]
+    async fn open_database(
+        &mut self,
+        log: &Log,
+        runnables: &BTreeMap<ModuleName, ModuleRuntime>,
+        mut resources: Resources,
+    ) -> Result<Resources, StartError> {
+        let Some(follower) = self.storage.follower.clone() else { return Ok(resources) };
+        let program = self.app.sql_program();
+        let workers = &self.runtimes.workers;
+        let mut database =
+            workers.around(outpost_sqlx::NodeDatabase::connect(&program, follower, self.settings)).await?;
+        workers.around(database.prepare(&program, &self.storage.database, log.me(), self.settings)).await?;
+
+        let mut supervisors = Vec::new();
+        for (name, runnable) in runnables {
+            if program.modules.iter().any(|module| module.name == name.as_str()) {
+                runnable.shared.insert(Arc::new(database.db_of(name.as_str())));
+                supervisors.push(Arc::clone(&runnable.supervisor));
+            }
+        }
+        resources.add(Arc::new(database.db()));
+        self.tasks.spawn_on(database.watch(supervisors).boxed(), workers.handle());
+        Ok(resources)
+    }
+
+    async fn build_resources(&self, resources: Resources, configs: ModuleValues) -> Result<Resources, StartError> {
         let limit = self.settings.node.start_timeout.get();
-        let building = build_resources(self.app.providers.iter().collect(), configs, &self.own_metrics, limit);
+        let building =
+            build_resources(resources, self.app.providers.iter().collect(), configs, &self.own_metrics, limit);
         self.runtimes.workers.around(building).await
     }
 

@@ -15,7 +15,7 @@ use outpost_module::StartError;
 use outpost_placement::{Command, State, StateClass};
 use outpost_proto::id::NodeId;
 use outpost_server::NodeInfo;
-use outpost_store::{condition::StoreIdentity, database::StoreDatabase, node_store::NodeStore};
+use outpost_store::{condition::StoreIdentity, database::StoreDatabase, entity_views, node_store::NodeStore};
 use tokio::time::sleep;
 
 use super::{app::App, store_url};
@@ -32,6 +32,9 @@ pub(super) struct StorageBackends {
     pub(super) job_store: Arc<NodeStore>,
     /// The lock on the node's name, if the database is a file.
     pub(super) name_lock: Option<File>,
+    /// Set if the application has tables of its own.
+    #[cfg(feature = "sqlx")]
+    pub(super) follower: Option<outpost_postgres::PrimaryFollower>,
 }
 
 impl StorageBackends {
@@ -47,10 +50,14 @@ impl StorageBackends {
         // Replicas of an application that only has a database for itself should not turn into a cluster unasked.
         let is_implicit = configuration.origin("store.url").ends_with("DATABASE_URL");
         let is_needed = settings.cluster.secret().is_some()
+            || app.uses_db()
             || app.modules.iter().any(|it| it.class() == StateClass::Durable || it.uses_jobs());
         if url.is_empty() || (is_implicit && !is_needed) {
             url = store_url::IN_MEMORY;
         }
+        let located = store_url::locate(url, configuration).map_err(|error| StartError::Store(error.to_string()))?;
+        #[cfg(feature = "sqlx")]
+        let follower = app.uses_db().then(|| app.require_postgres(located.follower, settings)).transpose()?;
         if let Some(module) = durable
             && settings.store.url.expose().is_empty()
         {
@@ -60,13 +67,30 @@ impl StorageBackends {
                 if module.uses_store() { "is durable" } else { "uses jobs" }
             )));
         }
-        let (location, file) =
-            store_url::locate(url, configuration).map_err(|error| StartError::Store(error.to_string()))?;
-        let name_lock = file.map(|file| lock_name(&file, &settings.node.name)).transpose()?;
+        let name_lock = located.file.map(|file| lock_name(&file, &settings.node.name)).transpose()?;
         let timeout = settings.store.timeout.get();
-        let database = Arc::new(StoreDatabase::new(location, timeout, Arc::clone(&app.store_faults)));
+        let database = Arc::new(StoreDatabase::new(located.location, timeout, Arc::clone(&app.store_faults)));
         let job_store = Arc::new(NodeStore::new(Arc::clone(&database), settings));
-        Ok(Self { database, store: durable.map(|_| Arc::clone(&job_store)), job_store, name_lock })
+        let store = (durable.is_some() || app.uses_db()).then(|| Arc::clone(&job_store));
+        Ok(Self {
+            database,
+            store,
+            job_store,
+            name_lock,
+            #[cfg(feature = "sqlx")]
+            follower,
+        })
+    }
+
+    /// Creates the views of the durable modules, if the store is PostgreSQL. The node works without them.
+    pub(super) async fn create_entity_views(&self, app: &App) {
+        let modules = app.durable_modules();
+        if let Some(schema) = self.database.engine.schema()
+            && !modules.is_empty()
+            && let Err(error) = self.database.engine.migrate(entity_views::script(schema, &modules)).await
+        {
+            tracing::warn!(%error, "failed to create the SQL views of the entities");
+        }
     }
 }
 
@@ -149,7 +173,7 @@ async fn follow_outages(store: &NodeStore, log: &Log) {
 /// Returns the names of the program's modules that deliver outbox entries.
 pub(super) fn outbox_senders(app: &App) -> BTreeSet<String> {
     let durable = app.modules.iter().filter(|module| module.uses_store());
-    let senders = durable.filter(|module| module.has_outbox() || module.delivers_for.is_some());
+    let senders = durable.filter(|module| module.has_outbox());
     senders.map(|module| module.name.clone()).collect()
 }
 

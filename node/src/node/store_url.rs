@@ -31,26 +31,43 @@ pub(super) enum LocationError {
     PostgresDisabled,
 }
 
-/// Selects the engine for `url`. Also returns the absolute path of the database, if it is a file.
-pub(super) fn locate(
-    url: &str,
-    configuration: &Configuration,
-) -> Result<(StoreLocation, Option<PathBuf>), LocationError> {
+/// The engine that a URL has selected.
+pub(super) struct LocatedStore {
+    pub(super) location: StoreLocation,
+    /// The absolute path of the database, if it is a file.
+    pub(super) file: Option<PathBuf>,
+    /// Set if the engine is PostgreSQL.
+    #[cfg(feature = "sqlx")]
+    pub(super) follower: Option<outpost_postgres::PrimaryFollower>,
+}
+
+impl From<StoreLocation> for LocatedStore {
+    fn from(location: StoreLocation) -> Self {
+        Self {
+            location,
+            file: None,
+            #[cfg(feature = "sqlx")]
+            follower: None,
+        }
+    }
+}
+
+pub(super) fn locate(url: &str, configuration: &Configuration) -> Result<LocatedStore, LocationError> {
     match url.split_once(':') {
         #[cfg(outpost_simulation)]
         _ if url == outpost_sqlite::simulated::STORE => {
-            Ok((StoreLocation { engine: outpost_sqlite::simulated::engine(), display_url: url.into() }, None))
+            Ok(StoreLocation { engine: outpost_sqlite::simulated::engine(), display_url: url.into() }.into())
         }
-        _ if url == IN_MEMORY => Ok((sqlite(None)?, None)),
+        _ if url == IN_MEMORY => Ok(sqlite(None)?.into()),
         Some(("sqlite", path)) => {
             let path = path.strip_prefix("//").unwrap_or(path);
             if path.is_empty() || path.contains('?') {
                 return Err(LocationError::InvalidSqliteUrl);
             }
             let file = std::path::absolute(path)?;
-            Ok((sqlite(Some(file.clone()))?, Some(file)))
+            Ok(LocatedStore { file: Some(file.clone()), ..sqlite(Some(file))?.into() })
         }
-        Some(("postgres" | "postgresql", _)) => Ok((postgres(configuration)?, None)),
+        Some(("postgres" | "postgresql", _)) => postgres(configuration),
         _ => Err(LocationError::UnknownScheme),
     }
 }
@@ -67,16 +84,20 @@ fn sqlite(_: Option<PathBuf>) -> Result<StoreLocation, LocationError> {
 }
 
 #[cfg(feature = "postgres")]
-fn postgres(configuration: &Configuration) -> Result<StoreLocation, LocationError> {
+fn postgres(configuration: &Configuration) -> Result<LocatedStore, LocationError> {
     let store = &configuration.settings.store;
     let server = outpost_postgres::PgServer::new(store, &configuration.postgres)?;
-    Ok(StoreLocation {
-        display_url: server.display_url(),
-        engine: Arc::new(outpost_postgres::PostgresEngine::new(server, store.schema.clone(), store.timeout.get())),
+    let display_url = server.display_url();
+    let engine = outpost_postgres::PostgresEngine::new(server, store.schema.clone(), store.timeout.get());
+    Ok(LocatedStore {
+        file: None,
+        #[cfg(feature = "sqlx")]
+        follower: Some(engine.follower()),
+        location: StoreLocation { engine: Arc::new(engine), display_url },
     })
 }
 
 #[cfg(not(feature = "postgres"))]
-fn postgres(_: &Configuration) -> Result<StoreLocation, LocationError> {
+fn postgres(_: &Configuration) -> Result<LocatedStore, LocationError> {
     Err(LocationError::PostgresDisabled)
 }

@@ -7,7 +7,6 @@ use outpost_call::call::{
     channel::DeclaredCalls,
     shard::key_field::{KeyReader, ShardLookup},
 };
-use outpost_core::config::SchemaName;
 use outpost_entity::delivery::routes::OutboxRoutes;
 use outpost_module::delivery::routes::MethodRoutes;
 use outpost_proto::{admin::v1::Subscriber, id::ModuleName, options};
@@ -64,12 +63,16 @@ pub(super) fn method_routes(app: &App) -> MethodRoutes {
             routes.receivers.insert(service.clone(), module.name.clone());
             // Invalid descriptors are reported at startup, so they can be skipped here.
             let Some(set) = module.descriptors_of(service) else { continue };
-            if module.has_durable_entities() {
+            if module.uses_store() {
                 routes.transactional.extend(options::entity_writers(set, service).unwrap_or_default());
             }
             if let Ok(Some(fallback)) = options::reply_fallback(set, service) {
                 routes.reply_fallbacks.insert(service.clone(), fallback);
             }
+        }
+        for method in module.rust_methods().filter(|method| method.takes_tx) {
+            routes.transactional.insert(method.path.to_owned());
+            routes.sql_methods.insert(method.path.to_owned());
         }
         routes.keys.extend(key_readers(module));
         routes.queues.extend(module.queues.iter().map(|queue| (queue.method.clone(), Arc::clone(queue))));
@@ -77,15 +80,14 @@ pub(super) fn method_routes(app: &App) -> MethodRoutes {
     routes
 }
 
-/// Returns the outbox routes for `module`, or `None` if it neither sends nor dispatches outbox entries.
+/// Returns the outbox routes for `sender`, or `None` if it sends neither events nor one-way calls.
 pub(super) fn routes(
-    module: &Module,
+    sender: &Module,
+    name: &ModuleName,
     app: &App,
     program: &Program,
     methods: &Arc<MethodRoutes>,
-    postgres_schema: Option<&SchemaName>,
 ) -> Option<OutboxRoutes> {
-    let (sender, name) = find_module(app, program, module.delivers_for.as_ref().unwrap_or(&module.name))?;
     if !sender.has_outbox() {
         return None;
     }
@@ -93,24 +95,16 @@ pub(super) fn routes(
     for Subscriber { event, method, .. } in of(sender, app) {
         subscribers.entry(event).or_default().push(method);
     }
-    let dispatcher = app.modules.iter().find(|module| module.delivers_for.as_ref() == Some(&sender.name));
     let mut event_adapters = IndexMap::new();
     for method in app.modules.iter().flat_map(Module::rust_methods) {
         event_adapters.extend(method.subscription.map(|it| (method.path.to_owned(), it.to_request)));
     }
     Some(OutboxRoutes {
         sender: Arc::new(DeclaredCalls { module: name.clone(), calls: program.calls[name].clone() }),
-        dispatcher: find_module(app, program, &dispatcher.unwrap_or(sender).name)?.1.clone(),
         subscribers,
         event_adapters,
         methods: Arc::clone(methods),
-        postgres_schema: postgres_schema.cloned(),
     })
-}
-
-/// Looks up a module by name, returning it along with its parsed name.
-fn find_module<'a>(app: &'a App, program: &'a Program, name: &str) -> Option<(&'a Module, &'a ModuleName)> {
-    app.modules.iter().zip(&program.names).find(|(module, _)| module.name == name)
 }
 
 /// Returns, for each of the module's methods, the reader that extracts the key from a request.

@@ -2,11 +2,13 @@
 
 use std::net::SocketAddr;
 
-use axum::body::Body;
+use axum::{Router, body::Body, routing::post};
 use http::Version;
 use hyper::ext::Protocol;
+use outpost::{App, BoxError, Module};
 use outpost_tests::cluster::nodes;
 use tokio::task::JoinSet;
+use tower_http::cors::CorsLayer;
 
 use super::{ask, send, start};
 
@@ -69,4 +71,36 @@ async fn listed_origin_is_allowed_and_the_wildcard_allows_nothing() {
 async fn module_can_allow_all_origins() {
     let (_cluster, [at, _]) = start(nodes(1), outpost::Module::allow_cross_origin).await;
     assert_eq!(statuses(at, &[FOREIGN]).await, SERVED);
+}
+
+#[tokio::test]
+async fn cors_policy_of_the_router_takes_precedence() {
+    let allowed = || CorsLayer::new().allow_origin([http::HeaderValue::from_static(FOREIGN.1)]);
+    let factory = move || {
+        let route = |cors: CorsLayer| post("served").layer(cors);
+        let router = Router::new()
+            .route("/any", route(CorsLayer::permissive()))
+            .route("/listed", route(allowed()))
+            .route("/credentials", route(allowed().allow_credentials(true)))
+            .route("/none", post("served"));
+        std::future::ready(Ok::<_, BoxError>(router))
+    };
+    let cluster = nodes(1).start(move || App::new("site", "1.0.0").add(Module::web("site", factory))).await;
+    for (path, origin, has_cookie, expected) in [
+        ("/any", FOREIGN.1, false, 200),
+        ("/any", FOREIGN.1, true, 403),
+        ("/any", "null", false, 403),
+        ("/listed", FOREIGN.1, false, 200),
+        ("/listed", FOREIGN.1, true, 403),
+        ("/credentials", FOREIGN.1, true, 200),
+        ("/credentials", "https://third.example", false, 403),
+        ("/none", FOREIGN.1, false, 403),
+    ] {
+        let mut request = http::Request::post(path).header("origin", origin);
+        if has_cookie {
+            request = request.header("cookie", "session=1");
+        }
+        let status = cluster.http("n1", request.body("").unwrap()).await.status();
+        assert_eq!(status, expected, "{path} from {origin}, has_cookie: {has_cookie}");
+    }
 }

@@ -9,6 +9,8 @@
 //! - `post`: an event publisher and two subscribers
 //! - `inventory` or `previous-inventory`: items with indexes and a collection, with or without the `tag` index
 //! - `sagas` or `previous-sagas`: orders that are sagas, with or without their last step
+//! - `orders`: orders in SQL tables, whose handlers take a `Tx`
+//! - `adopted`: the orders, in a program that has its own runtime
 //! - `job`: a module on every node with a job that logs forever
 //! - `counter`: durable counters in four shards
 //! - `mixed`: the durable counters, an in-memory `store` module, a module on every node, a short job, and an exclusive
@@ -41,6 +43,8 @@ fn main() -> ExitCode {
         "previous-inventory" => return outpost_tests::inventory::previous_app().main(),
         "sagas" => return outpost_tests::sagas::app().main(),
         "previous-sagas" => return outpost_tests::sagas::previous_app().main(),
+        "orders" => return outpost_tests::orders::app().main(),
+        "adopted" => return outpost_tests::adopted::main().expect("the application failed"),
         "mixed" => return mixed(&process).main(),
         "job" => Module::worker("office", office).on_every_node(),
         "counter" => counter(&Arc::default(), |it| it).state(StateClass::Durable).sharded(Shards::new(4)),

@@ -3,7 +3,7 @@
 import { fetchJson } from "./api.js";
 import { h, patch, quiet, seconds, state, table, time } from "./view.js";
 
-const STATES = ["scheduled", "ready", "running", "dead-letter", "succeeded", "failed", "cancelled"];
+const STATES = ["scheduled", "blocked", "ready", "running", "dead-letter", "succeeded", "failed", "cancelled"];
 const MAX_UNWRAPPED_ID = 32;
 const dialog = document.querySelector("dialog");
 // Outcome of the most recent action, and the signal of the page view that it belongs to.

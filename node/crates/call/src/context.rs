@@ -18,6 +18,7 @@ pub mod headers;
 pub mod idempotency;
 pub mod marks;
 pub mod message;
+pub mod open_transactions;
 pub mod origin;
 pub mod panics;
 pub mod pending_commit;

@@ -64,6 +64,8 @@ pub struct Settings {
     pub metrics: MetricsSettings,
     /// `[store]`
     pub store: StoreSettings,
+    /// `[sql]`
+    pub sql: SqlSettings,
     /// `[delivery]`
     pub delivery: DeliverySettings,
     /// `[external.MODULE]`
@@ -477,6 +479,25 @@ impl Default for StoreSettings {
             timeout: HumanDuration::seconds(5),
             dedupe_ttl: HumanDuration::seconds(3600),
         }
+    }
+}
+
+/// Settings for the application's own tables, which are in the same database as the store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct SqlSettings {
+    /// Size of each node's connection pool. The transactions of jobs and events use at most half of it.
+    pub max_connections: u32,
+    /// One migration to apply although it breaks a query of the running release, as `VERSION` or `SCHEMA/VERSION`.
+    pub allow_breaking_migration: String,
+    /// Whether to keep modules out of each other's schemas, by giving each its own role and pool. This is meant for
+    /// `outpost dev` and the test kit, which turn it on.
+    pub enforce_schemas: bool,
+}
+
+impl Default for SqlSettings {
+    fn default() -> Self {
+        Self { max_connections: 10, allow_breaking_migration: String::new(), enforce_schemas: false }
     }
 }
 

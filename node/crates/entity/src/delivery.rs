@@ -23,3 +23,4 @@ pub mod reminders;
 pub mod reply;
 pub mod routes;
 pub mod sample;
+pub(crate) mod sender;

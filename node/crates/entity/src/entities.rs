@@ -27,9 +27,6 @@ use crate::{
 /// A factory parameter with everything that is needed to start an `EntityRuntime` for entities of type `T`.
 pub struct EntitySetup<T>(RuntimeParts, PhantomData<fn() -> T>);
 
-/// A factory parameter for the built-in modules that deliver stored calls, but have no entities of their own.
-pub struct CallStore(());
-
 /// The parts of [`EntitySetup`] that don't depend on the state type.
 struct RuntimeParts {
     table: State<EntityTable>,
@@ -45,20 +42,20 @@ struct RuntimeParts {
 const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// Returns a [`StateFactory`] that creates an empty entity table for each instance.
-pub fn state_factory<T: EntityState>(parameter: StateParameter, versions: Versions<T>) -> StateFactory {
-    erased_state_factory(parameter, TypeId::of::<T>(), Arc::new(versions))
+pub fn state_factory<T: EntityState>(versions: Versions<T>) -> StateFactory {
+    erased_state_factory(TypeId::of::<T>(), Arc::new(versions))
 }
 
-fn erased_state_factory(parameter: StateParameter, state_type: TypeId, codec: Arc<dyn StateCodec>) -> StateFactory {
+fn erased_state_factory(state_type: TypeId, codec: Arc<dyn StateCodec>) -> StateFactory {
     let described = Arc::clone(&codec);
     let schema = Arc::new(move || Some(described.schema().clone()));
     let table_codec = Arc::clone(&codec);
     let make = Arc::new(move |limits| {
-        let table = Arc::new(EntityTable::new(Arc::clone(&table_codec), parameter, limits));
+        let table = Arc::new(EntityTable::new(Arc::clone(&table_codec), limits));
         ErasedState::of(Arc::clone(&table), Some(table))
     });
     StateFactory {
-        parameter,
+        parameter: StateParameter::Entities,
         entity_type: Some(state_type),
         versions: Some(codec),
         limits: EntityLimits::default(),
@@ -69,23 +66,11 @@ fn erased_state_factory(parameter: StateParameter, state_type: TypeId, codec: Ar
 
 impl<T: EntityState> Parameter for EntitySetup<T> {
     fn declare(requirements: &mut Requirements) {
-        requirements.states.push(state_factory(StateParameter::Entities, Versions::<T>::default()));
+        requirements.states.push(state_factory(Versions::<T>::default()));
     }
 
     fn take(inputs: &mut FactoryInputs) -> Self {
         Self(RuntimeParts::take(inputs), PhantomData)
-    }
-}
-
-impl Parameter for CallStore {
-    fn declare(requirements: &mut Requirements) {
-        requirements.states.push(state_factory(StateParameter::CallStore, Versions::<()>::default()));
-    }
-
-    fn take(inputs: &mut FactoryInputs) -> Self {
-        // The runtime belongs to the tasks and hooks that it registers.
-        drop(RuntimeParts::take(inputs).start());
-        Self(())
     }
 }
 
@@ -119,7 +104,6 @@ impl RuntimeParts {
         let Self { table, context, class, rows, dispatcher, topics } = self;
         let limits = table.limits;
         let schedule = Arc::clone(&table.schedule);
-        let has_methods = table.has_methods();
         let model = context.shared.get::<VisibleModels>().and_then(|models| Some(models.own.as_ref()?.attach(&topics)));
         let storage = rows.clone().zip(model).map(|(rows, model)| {
             EntityStorage::new(&context, rows, model, dispatcher, limits.store_timeout, limits.max_loads)
@@ -142,9 +126,7 @@ impl RuntimeParts {
         context.supervise("maintenance", RestartPolicy::Always, move || {
             maintain(Arc::clone(&maintained), Arc::clone(&topics)).boxed()
         });
-        if has_methods {
-            Reminders::start(&context, schedule, Arc::clone(&entities) as _, rows, limits.reminder_rate);
-        }
+        Reminders::start(&context, schedule, Arc::clone(&entities) as _, rows, limits.reminder_rate);
         entities
     }
 }

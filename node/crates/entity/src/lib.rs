@@ -48,7 +48,8 @@ pub use catalog::StoreCatalog;
 pub use deletion::deleter::{DeletionProgress, PrefixDeleter};
 pub use delivery::{
     job_queue::JobQueue,
-    outbox::{Outbox, Publication, Topic},
+    outbox::{Outbox, Topic},
+    sender::Transaction,
 };
 pub use entities::KeyedService;
 pub use model::{DurableModule, ProgramModels};

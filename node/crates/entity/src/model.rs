@@ -47,8 +47,6 @@ pub struct DurableModule<'a> {
     /// The `Versions<T>` of the entity state.
     pub versions: Arc<dyn Any + Send + Sync>,
     pub data: &'a DataOptions,
-    /// Whether the module only dispatches the outbox of another one, and so has no entities.
-    pub is_dispatcher: bool,
 }
 
 pub struct EntityModel {
@@ -79,9 +77,8 @@ debug_fields!(EntityModel { module });
 impl EntityModel {
     /// Creates the model of a module. `version` is the application's version.
     fn new(module: &DurableModule<'_>, version: &str, store: &Arc<NodeStore>) -> Self {
-        // A companion dispatcher has no keys, and must not be mistaken for a module that deletions apply to.
-        let definition = if module.is_dispatcher { "unused" } else { KEY_INDEX_DEFINITION };
-        let keys = DeclaredIndex { name: KEY_INDEX, definition: definition.into(), program: "outpost".into() };
+        let keys =
+            DeclaredIndex { name: KEY_INDEX, definition: KEY_INDEX_DEFINITION.into(), program: "outpost".into() };
         let mut declared = vec![keys];
         for index in &module.data.indexes {
             let build = blake3::hash(format!("{version} {}", disk::program_digest()).as_bytes());
@@ -236,10 +233,7 @@ impl ProgramModels {
             if other.data.readers.iter().any(|reader| reader == module) {
                 visible.readable.push(Arc::clone(model));
             }
-            // A companion dispatcher has no entities of its own.
-            if !other.is_dispatcher {
-                visible.deletable.push(Arc::clone(model));
-            }
+            visible.deletable.push(Arc::clone(model));
         }
         visible
     }

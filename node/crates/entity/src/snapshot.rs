@@ -240,7 +240,7 @@ impl Snapshot for EntityTable {
 mod tests {
     use std::{collections::BTreeMap, sync::Arc};
 
-    use outpost_module::{EntityLimits, StateParameter, state::snapshot::ErasedState};
+    use outpost_module::{EntityLimits, state::snapshot::ErasedState};
 
     use super::*;
     use crate::{Entity, Versions};
@@ -250,7 +250,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn snapshot_preserves_non_json_values_and_reports_a_stuck_entity() {
         let versions = Arc::new(Versions::<Grid>::default());
-        let table = Arc::new(EntityTable::new(versions, StateParameter::Entities, EntityLimits::default()));
+        let table = Arc::new(EntityTable::new(versions, EntityLimits::default()));
         let state = Grid::from([((1, 2), f64::INFINITY), ((3, 4), 0.1 + 0.2)]);
         table.cells().insert(
             Key::new("ada"),

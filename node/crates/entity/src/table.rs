@@ -19,7 +19,7 @@ use outpost_call::host::{
     entity_admin::{EntityAdmin, Import},
     inbox::CommandQueue,
 };
-use outpost_module::{EntityLimits, StateParameter};
+use outpost_module::EntityLimits;
 use outpost_proto::shard::Key;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, RwLock, RwLockWriteGuard};
@@ -38,7 +38,6 @@ pub(crate) struct EntityTable {
     pub(crate) imports: CommandQueue<Import>,
     pub(crate) codec: Arc<dyn StateCodec>,
     pub(crate) limits: EntityLimits,
-    parameter: StateParameter,
     /// Whether the table is only a cache in front of the store. If so, snapshots omit its entities.
     is_cache: AtomicBool,
 }
@@ -136,12 +135,12 @@ impl Eq for CellByKey {}
 /// Only needed to satisfy the bounds of `Snapshot`. A module's table is created by its `StateFactory`.
 impl Default for EntityTable {
     fn default() -> Self {
-        Self::new(Arc::new(Versions::<()>::default()), StateParameter::Entities, EntityLimits::default())
+        Self::new(Arc::new(Versions::<()>::default()), EntityLimits::default())
     }
 }
 
 impl EntityTable {
-    pub(crate) fn new(codec: Arc<dyn StateCodec>, parameter: StateParameter, limits: EntityLimits) -> Self {
+    pub(crate) fn new(codec: Arc<dyn StateCodec>, limits: EntityLimits) -> Self {
         // Keys are chosen by callers, so use a random seed to resist HashDoS attacks.
         #[expect(clippy::mutable_key_type, reason = "only the key is hashed, and it never changes")]
         let all = HashSet::with_hasher(FixedState::with_seed(rand::random()));
@@ -160,7 +159,6 @@ impl EntityTable {
             imports: CommandQueue::default(),
             codec,
             limits,
-            parameter,
             is_cache: AtomicBool::new(false),
         }
     }
@@ -171,11 +169,6 @@ impl EntityTable {
 
     pub(crate) fn is_cache(&self) -> bool {
         self.is_cache.load(Relaxed)
-    }
-
-    /// Returns `true` if the table holds entities that have methods, and can therefore have reminders.
-    pub(crate) fn has_methods(&self) -> bool {
-        self.parameter == StateParameter::Entities
     }
 
     #[inline]

@@ -10,6 +10,7 @@
 mod codec;
 mod dependencies;
 mod event;
+mod migrate;
 mod refusal;
 mod service;
 
@@ -19,6 +20,11 @@ use syn::{DeriveInput, Error, parse_macro_input};
 #[proc_macro_attribute]
 pub fn service(arguments: TokenStream, item: TokenStream) -> TokenStream {
     service::expand(arguments.into(), item.into()).into()
+}
+
+#[proc_macro]
+pub fn migrate(directory: TokenStream) -> TokenStream {
+    migrate::expand(&directory.into()).into()
 }
 
 #[proc_macro_derive(Refusal, attributes(refusal))]

@@ -30,6 +30,7 @@ use twox_hash::XxHash3_64;
 
 use crate::{
     Context,
+    messages::DbTransaction,
     service::refusal::{MaybeRefusal, ServiceError},
 };
 
@@ -137,6 +138,44 @@ impl<M: Event> Broadcast<M> {
     /// # Errors
     /// Returns `RESOURCE_EXHAUSTED` if the encoded message is larger than 1 MiB, or `INTERNAL` if JSON cannot represent it.
     pub fn send(&self, key: &(impl AsKey + ?Sized), message: M) -> Result<(), Status> {
+        let send = self.prepare(bounded_key(key), message)?;
+        if chain::is_in_entity() {
+            chain::after_commit(Box::new(send));
+        } else {
+            send(CommitOutcome::Succeeded);
+        }
+        Ok(())
+    }
+
+    /// Sends a message to all subscribers of `key` once a SQL transaction has committed.
+    ///
+    /// If the transaction rolls back, the message is discarded. If its outcome is unknown, subscribers receive a [`Gap`].
+    ///
+    /// Concurrent transactions can send their messages in another order than they committed in. Send what has changed
+    /// rather than its new value, and let subscribers read that from the database.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use outpost::{BoxError, Broadcast, Db};
+    ///
+    /// async fn close(db: &Db, changes: &Broadcast<i64>, ticket: i64) -> Result<(), BoxError> {
+    ///     let mut tx = db.begin().await?;
+    ///     sqlx::query("UPDATE tickets SET is_open = false WHERE id = $1").bind(ticket).execute(&mut *tx).await?;
+    ///     changes.send_in(&mut tx, "tickets", ticket)?;
+    ///     Ok(tx.commit().await?)
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// Returns the errors of [`Broadcast::send`].
+    pub fn send_in(&self, tx: &mut impl DbTransaction, key: &(impl AsKey + ?Sized), message: M) -> Result<(), Status> {
+        tx.messages().0.after_commit(Box::new(self.prepare(bounded_key(key), message)?));
+        Ok(())
+    }
+
+    /// Checks a message, and returns the function that sends it or a gap.
+    fn prepare(&self, key: Key, message: M) -> Result<impl FnOnce(CommitOutcome) + use<M>, Status> {
         let size = message.wire_size()?;
         if size > MAX_MESSAGE_SIZE {
             let problem = format!(
@@ -145,23 +184,16 @@ impl<M: Event> Broadcast<M> {
             );
             return Err(Status::resource_exhausted(problem));
         }
-        let key = bounded_key(key);
         let sender = self.owner.as_ref().map(sender);
-        if chain::is_in_entity() {
-            let hub = Arc::clone(&self.hub);
-            let topic = Arc::clone(&self.topic);
-            chain::after_commit(Box::new(move |commit| match commit {
-                CommitOutcome::Succeeded => {
-                    topic.send_sized(&key, message, size, sender);
-                    hub.enforce_limit();
-                }
-                CommitOutcome::Unknown => topic.send_gap(&key),
-            }));
-        } else {
-            self.topic.send_sized(&key, message, size, sender);
-            self.hub.enforce_limit();
-        }
-        Ok(())
+        let hub = Arc::clone(&self.hub);
+        let topic = Arc::clone(&self.topic);
+        Ok(move |commit| match commit {
+            CommitOutcome::Succeeded => {
+                topic.send_sized(&key, message, size, sender);
+                hub.enforce_limit();
+            }
+            CommitOutcome::Unknown => topic.send_gap(&key),
+        })
     }
 
     /// Subscribes to `key`.

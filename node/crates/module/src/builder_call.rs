@@ -15,6 +15,7 @@ pub enum ModuleOption {
     Key,
     Host,
     Origins,
+    Schema,
     /// The entity limit that the named builder method sets.
     EntityLimit(&'static str),
     /// The routing rule for the named method.

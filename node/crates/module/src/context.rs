@@ -198,12 +198,6 @@ impl Context {
         }
     }
 
-    /// Returns the store ID recorded in the placement log.
-    #[doc(hidden)]
-    pub fn recorded_store(&self) -> String {
-        self.ownership.0.state.borrow().store.id.clone()
-    }
-
     /// Registers a hook that runs each time this instance starts serving the module.
     ///
     /// The hook receives the new epoch. It runs after the module's state has been restored and before the first call is

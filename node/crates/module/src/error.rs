@@ -106,6 +106,9 @@ pub enum StartError {
     /// The store is misconfigured or unreachable.
     #[error("failed to open the store (`store.url`): {0}")]
     Store(String),
+    /// The application's database cannot be used, or one of its migrations has failed or was refused.
+    #[error("{0}")]
+    Database(String),
     /// This version of a module is incompatible with the version running in the cluster.
     #[error(
         "this version of the application is incompatible with the cluster: {problems}. Make the change backward \

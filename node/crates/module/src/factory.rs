@@ -65,6 +65,9 @@ pub struct Requirements {
     /// Whether the module enqueues jobs, or writes or reads their output.
     #[doc(hidden)]
     pub uses_jobs: bool,
+    /// Whether the module takes a `Db`.
+    #[doc(hidden)]
+    pub uses_db: bool,
     /// The state type of each `Queries` parameter.
     #[doc(hidden)]
     pub queried: Vec<StateType>,
@@ -127,7 +130,7 @@ pub struct FactoryInputs {
     note = "a module factory can take generated handles (such as `CartHandle`), `outpost::Config<T>`, \
          `outpost::State<T>` where `T: Snapshot`, `outpost::Outbox<H>`, `outpost::Topic<M>`, \
          `outpost::JobQueue<H>`, `outpost::JobOutput<T>`, `outpost::Queries<T>`, `outpost::PrefixDeleter`, \
-         `outpost::Broadcast<M>`, `outpost::Resource<T>`, `outpost::Context`, and structs that derive `outpost::Dependencies`",
+         `outpost::Broadcast<M>`, `outpost::Db`, `outpost::Resource<T>`, `outpost::Context`, and structs that derive `outpost::Dependencies`",
     note = "the `T` of a `Config<T>` must implement `Clone`, `Serialize` and `Deserialize`",
     note = "the `M` of a `Topic<M>` or a `Broadcast<M>` must derive `outpost::Event`, or be a protobuf message",
     note = "a resource factory can take `Config<T>`, `Resource<T>` or `Metrics`, and a command can take `Resource<T>` or \
@@ -527,7 +530,12 @@ impl ErasedFactory {
         config: Option<ModuleConfig>,
         services: impl FnOnce(F::Output) -> Vec<BuiltService> + Clone + Send + Sync + 'static,
     ) -> Self {
-        Self { build: Arc::new(move |inputs| factory.build(inputs).map_ok(services.clone()).boxed()), config }
+        let build = move |inputs: &mut FactoryInputs| {
+            let shared = inputs.context.shared.clone();
+            let services = services.clone();
+            factory.build(inputs).map_ok(move |output| shared.enter(|| services(output))).boxed()
+        };
+        Self { build: Arc::new(build), config }
     }
 
     /// Returns a factory that builds the services of this one, and then those of `next`.

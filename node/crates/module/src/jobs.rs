@@ -22,6 +22,7 @@ mod pacer;
 mod planner;
 mod queue;
 pub mod runner;
+mod streams;
 mod sweeper;
 mod transition;
 mod worker;
@@ -55,6 +56,7 @@ async fn run_when_needed(runner: &Arc<JobRunner>) {
         run_workers(runner).boxed(),
         runner.receive_notices().boxed(),
         sweeper::run(runner).boxed(),
+        streams::run(runner).boxed(),
         backlog::run(runner).boxed(),
         housekeeping::run(runner).boxed(),
     );

@@ -28,6 +28,7 @@ mod direct_access;
 pub mod factory;
 pub mod fence;
 pub mod jobs;
+pub mod messages;
 mod periodic;
 mod program_error;
 mod provider;

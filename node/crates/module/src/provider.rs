@@ -158,17 +158,17 @@ impl NodeFunction {
     }
 }
 
-/// Builds the resources sequentially, with a timeout of `limit` for each.
+/// Builds the resources sequentially and adds them to `resources`, with a timeout of `limit` for each.
 ///
 /// # Errors
 /// Returns an error as soon as one resource fails to build.
 pub async fn build_resources(
+    mut resources: Resources,
     providers: Vec<&NodeFunction>,
     mut configs: ModuleValues,
     metrics: &Metrics,
     limit: Duration,
 ) -> Result<Resources, StartError> {
-    let mut resources = Resources::default();
     for provider in providers {
         let inputs = NodeFactoryInputs {
             config: configs.remove(&provider.name),

@@ -9,7 +9,20 @@ use parking_lot::Mutex;
 #[derive(Debug, Clone, Default)]
 pub struct SharedValues(Arc<Mutex<Extensions>>);
 
+tokio::task_local! {
+    static CURRENT: SharedValues;
+}
+
 impl SharedValues {
+    /// Returns the values of the module whose services are being built, or `None` if that happens without a node.
+    pub fn current() -> Option<Self> {
+        CURRENT.try_with(Self::clone).ok()
+    }
+
+    pub(crate) fn enter<T>(self, build: impl FnOnce() -> T) -> T {
+        CURRENT.sync_scope(self, build)
+    }
+
     pub fn get<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
         self.0.lock().get().cloned()
     }

@@ -18,19 +18,12 @@ pub enum StateParameter {
     State,
     /// The entities of `Module::entities`.
     Entities,
-    /// The store access of a built-in module that delivers calls.
-    CallStore,
 }
 
 impl StateParameter {
-    /// Returns `true` if this kind of state is persisted in the store when the module is durable.
-    pub fn may_use_store(self) -> bool {
-        self != Self::State
-    }
-
     /// Returns the state class to use if the module takes this parameter and does not declare a class.
     pub fn default_class(self) -> StateClass {
-        if self.may_use_store() { StateClass::Durable } else { StateClass::Ephemeral }
+        if self == Self::Entities { StateClass::Durable } else { StateClass::Ephemeral }
     }
 }
 

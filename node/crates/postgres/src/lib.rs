@@ -26,6 +26,7 @@
 
 mod commit;
 mod connections;
+mod follower;
 mod function;
 mod primary;
 mod range_read;
@@ -54,6 +55,7 @@ use outpost_store::{
 use tokio_postgres::{Client, Error, SimpleQueryMessage, error::SqlState, types::Type};
 
 use connections::{ConnectionPool, PipelinedConnection};
+pub use follower::{LocatedPrimary, PrimaryFollower};
 use primary::Primary;
 pub use server::{PgServer, UrlError};
 use values::{PgParameter, PgValue, columns};
@@ -88,6 +90,11 @@ impl PostgresEngine {
             primary,
             schema,
         }
+    }
+
+    /// Returns a handle that lets another client follow the server which this engine uses.
+    pub fn follower(&self) -> PrimaryFollower {
+        PrimaryFollower::new(&self.primary)
     }
 
     fn qualify(&self, sql: &str) -> String {

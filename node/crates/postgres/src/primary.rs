@@ -100,6 +100,18 @@ impl Primary {
         self.hosts.connect_timeout
     }
 
+    pub(crate) fn server(&self) -> &PgServer {
+        &self.hosts.server
+    }
+
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(SeqCst)
+    }
+
+    pub(crate) fn promotions(&self) -> watch::Receiver<Option<Timeline>> {
+        self.hosts.latest.subscribe()
+    }
+
     /// Opens a connection to the first writable server that responds and has not been superseded.
     pub(crate) async fn connect(&self) -> Result<PgSession, StoreError> {
         self.start_scout().await;
@@ -162,7 +174,7 @@ impl Primary {
     pub(crate) async fn watch<T>(&self, request: impl Future<Output = Result<T, StoreError>>) -> Result<T, StoreError> {
         // The initial search may find a promoted standby, which is no reason to abandon the first request.
         self.start_scout().await;
-        let mut promotions = self.hosts.latest.subscribe();
+        let mut promotions = self.promotions();
         let mut request = pin!(request);
         loop {
             tokio::select! {
@@ -237,7 +249,6 @@ impl HostList {
                     timeline = timeline.number,
                     "database failed over; switching to the new primary"
                 );
-                self.preferred.store(host, SeqCst);
                 *latest = Some(timeline);
                 true
             }

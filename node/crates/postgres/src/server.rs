@@ -1,6 +1,7 @@
 //! Establishes connections to the servers in a PostgreSQL URL.
 
 mod options;
+mod sqlx_url;
 mod tls;
 mod url;
 
@@ -137,6 +138,14 @@ impl PgServer {
         }
     }
 
+    /// Returns a URL with which sqlx connects to one address in the same way.
+    pub(crate) async fn sqlx_url(&self, address: &PgAddress) -> Result<Secret, PgConnectError> {
+        let mut config = self.url.config.clone();
+        let password_file = self.password_file.clone();
+        let config = disk::blocking(move || load_password(&mut config, password_file).map(|()| config)).await??;
+        Ok(sqlx_url::build(&config, &self.url.tls, address))
+    }
+
     /// Connects with or without TLS, and tries the other way if the mode allows it.
     async fn negotiate(&self, address: &PgAddress) -> Result<PgConnection, PgConnectError> {
         let mut config = self.url.config.clone();
@@ -222,11 +231,16 @@ fn load_files(
     password_file: Option<PathBuf>,
     tls: &TlsSettings,
 ) -> Result<(Config, MakeRustlsConnect), PgConnectError> {
+    load_password(&mut config, password_file)?;
+    Ok((config, MakeRustlsConnect::new(tls.load()?)))
+}
+
+fn load_password(config: &mut Config, password_file: Option<PathBuf>) -> Result<(), PgConnectError> {
     if let Some(file) = password_file {
         let password = std::fs::read_to_string(&file).map_err(|error| PgConnectError::PasswordFile { file, error })?;
         config.password(password.trim_end_matches(['\r', '\n']));
     }
-    Ok((config, MakeRustlsConnect::new(tls.load()?)))
+    Ok(())
 }
 
 fn rustls_error(error: &tokio_postgres::Error) -> Option<&rustls::Error> {

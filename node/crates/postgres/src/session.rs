@@ -28,6 +28,7 @@ const STALE: &str = "OP001";
 #[derive(Debug)]
 pub(crate) struct PgSession {
     client: Client,
+    pub(crate) address: PgAddress,
     /// The server's timeline, or `None` if the server doesn't reveal it.
     pub(crate) timeline: Option<Timeline>,
     /// See [`Primary::is_current`](crate::primary::Primary::is_current).
@@ -78,7 +79,8 @@ impl PgSession {
         // The task ends once the session has been dropped and the server has been told, or when the token is cancelled.
         let closed = CancellationToken::new();
         Handle::current().spawn(closed.clone().run_until_cancelled_owned(drive));
-        let mut session = Self { client, timeline: None, generation: 0, is_unreplicated, closed };
+        let mut session =
+            Self { client, address: address.clone(), timeline: None, generation: 0, is_unreplicated, closed };
         session.timeline = session.inspect().await?;
         Ok(session)
     }

@@ -62,8 +62,6 @@ pub struct ModuleEntry {
     pub calls: Vec<String>,
     /// Subscribers to the module's events.
     pub subscribers: Vec<admin::Subscriber>,
-    /// Name of the companion module that delivers this module's events, if any.
-    pub dispatcher: Option<String>,
     /// Access to the module's rows, if they are kept in this node's store.
     pub catalog: Option<Arc<dyn StoreAdmin>>,
 }
@@ -209,7 +207,6 @@ impl NodeInfo {
                 mount: module.mount.clone().unwrap_or_default(),
                 dependencies: module.calls.clone(),
                 subscribers: module.subscribers.clone(),
-                dispatcher: module.dispatcher.clone().unwrap_or_default(),
                 public_methods: module.supervisor.info.public.paths(),
                 panics: module.supervisor.info.observer.metrics.panics.load(Ordering::Relaxed),
             })

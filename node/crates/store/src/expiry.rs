@@ -82,9 +82,9 @@ impl<'a> ResponseExpiry<'a> {
                  SELECT at_ms FROM outpost_answers WHERE at_ms >= $1 AND at_ms < $2 ORDER BY at_ms LIMIT $3 \
              ) AS page";
         // `IS TRUE` keeps the planner from turning the subquery into a join, which could scan all of a module's
-        // responses by primary key.
+        // responses by primary key. The responses of SQL transactions have no module.
         const DELETE: &str = "DELETE FROM outpost_answers WHERE at_ms >= $1 AND at_ms < $2 \
-                              AND (module IN (SELECT module FROM outpost_fence WHERE owner = $3)) IS TRUE";
+                              AND (module = '' OR module IN (SELECT module FROM outpost_fence WHERE owner = $3)) IS TRUE";
         let mut end = self.cutoff;
         if let Some(mut page) =
             self.database.query(MEASURE, vec![self.cursor.into(), end.into(), PAGE.into()]).await?.pop()

@@ -13,4 +13,5 @@ pub mod claims;
 pub mod output;
 pub mod row;
 pub mod scans;
+pub mod streams;
 mod updates;

@@ -36,6 +36,7 @@ pub mod database;
 pub mod deletions;
 pub mod dialect;
 pub mod engine;
+pub mod entity_views;
 pub mod entry;
 pub mod entry_list;
 mod envelope;

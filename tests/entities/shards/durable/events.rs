@@ -1,6 +1,5 @@
 //! INV-13: events and one-way calls.
 
-mod own_tables;
 mod pauses;
 mod processes;
 

@@ -86,7 +86,7 @@ async fn role_that_cannot_create_tables_works_once_an_administrator_has_run_the_
     assert_eq!(server.sql("SELECT * FROM outpost_store").await, created);
     let privileges = "SELECT has_table_privilege('My-App', 'orders', 'SELECT'), \
                       has_schema_privilege('My-App', 'outpost', 'CREATE'), \
-                      has_sequence_privilege('My-App', 'outpost_outbox_numbers', 'USAGE')";
+                      has_table_privilege('My-App', 'outpost_jobs', 'INSERT')";
     assert_eq!(server.sql(privileges).await, ["f|f|t"]);
 
     let cluster = nodes(1).set("store.url", &url).start(|| post::app(&Arc::default())).await;

@@ -47,6 +47,7 @@ use crate::{
         error::{CallError, cause},
         headers,
         message::{AnyMessage, PREFIX},
+        open_transactions,
         origin::CallOrigin,
         trace::{TRACEPARENT, Trace},
         wire::{Decode, Encode},
@@ -185,6 +186,7 @@ impl Route {
         path: &'static str,
         metadata: Option<&mut MetadataMap>,
     ) -> Result<HandleCall<'a>, Status> {
+        open_transactions::check_call(path);
         if let Some(from) = &self.from {
             let module = self.slot.module_info();
             module

@@ -104,6 +104,8 @@ pub enum CallError {
     InvalidIdempotencyKey { max: usize },
     #[error("idempotency key or call ID was already used for a different request; use a new one for each request")]
     IdempotencyKeyReused,
+    #[error("an earlier request with this idempotency key or call ID is still running; retry it later")]
+    IdempotencyKeyInUse,
     #[error("request headers are {size} bytes, which exceeds the limit of {max} (`ingress.max_header_list_size`)")]
     HeadersTooLarge { size: usize, max: usize },
     #[error("request exceeds the limit of {max} bytes (`ingress.max_message_size`)")]
@@ -157,6 +159,8 @@ pub enum CallError {
     CommitUnconfirmed { module: ModuleName },
     #[error("the store for module `{module}` is unreachable; run `outpost status` for details")]
     StoreUnreachable { module: ModuleName },
+    #[error("failed to begin a transaction: {0}")]
+    NoTransaction(&'static str),
     #[error("module `{module}` failed to save the entity and rolled back the change: {problem}")]
     UnserializableState { module: ModuleName, problem: String },
     #[error("module `{module}` already executed this call, but the entity did not cache the response")]
@@ -274,6 +278,7 @@ impl CallError {
             Self::EntityLimit(_) => (Code::ResourceExhausted, NO, "entity-limit"),
             Self::EntityDeadlock(_) => (Code::FailedPrecondition, NO, "entity-deadlock"),
             Self::LoadFailed { .. } | Self::StoreUnreachable { .. } => (Code::Unavailable, NO, headers::LOAD_FAILED),
+            Self::NoTransaction(_) => (Code::Unavailable, NO, "no-transaction"),
             Self::CommitUnconfirmed { .. } => (Code::Unavailable, MAYBE, headers::COMMIT_UNCONFIRMED),
             Self::UnserializableState { .. } => (Code::Internal, MAYBE, "unserializable-state"),
             Self::StaleReminder => (Code::Aborted, NO, "stale-reminder"),
@@ -288,6 +293,7 @@ impl CallError {
             Self::InvalidCallId { .. } => (Code::InvalidArgument, NO, "invalid-call-id"),
             Self::InvalidIdempotencyKey { .. } => (Code::InvalidArgument, NO, headers::INVALID_IDEMPOTENCY_KEY),
             Self::IdempotencyKeyReused => (Code::InvalidArgument, NO, headers::IDEMPOTENCY_KEY_REUSED),
+            Self::IdempotencyKeyInUse => (Code::Aborted, MAYBE, "idempotency-key-in-use"),
             // The codes for the next three errors are prescribed by the gRPC status code documentation.
             Self::RequestTooLarge { .. } => (Code::ResourceExhausted, NO, headers::REQUEST_TOO_LARGE),
             Self::InvalidMessageCount(_) => (Code::Unimplemented, NO, "invalid-message-count"),
@@ -389,6 +395,7 @@ mod tests {
             CallError::InvalidCallId { max: 64 },
             CallError::InvalidIdempotencyKey { max: 255 },
             CallError::IdempotencyKeyReused,
+            CallError::IdempotencyKeyInUse,
             CallError::HeadersTooLarge { size: 2, max: 1 },
             CallError::RequestTooLarge { max: 1 },
             CallError::MalformedCall("it has no path".to_owned()),
@@ -399,6 +406,7 @@ mod tests {
             CallError::CommitUnconfirmed { module: module() },
             CallError::StoreUnreachable { module: module() },
             CallError::UnserializableState { module: module(), problem: String::new() },
+            CallError::NoTransaction("no connection is free"),
             CallError::StaleReminder,
             CallError::UniqueViolation { index: String::new() },
             CallError::InvalidIndexValue(String::new()),

@@ -25,6 +25,7 @@ use crate::context::{
     error::CallError,
     headers,
     message::{PREFIX, Request, Response},
+    open_transactions,
     web::{
         self, WebMethod,
         parts::{CoalescedBody, FrameAlignedBody},
@@ -66,8 +67,20 @@ where
     B::Error: Into<BoxError>,
 {
     async fn respond(self, request: http::Request<Body>) -> Result<http::Response<Body>, BoxError> {
-        prepare_for_forwarding(self.oneshot(request).await.map_err(Into::into)?)
+        #[cfg(feature = "axum")]
+        let request = with_connect_info(request);
+        prepare_for_forwarding(open_transactions::counted(self.oneshot(request)).await.map_err(Into::into)?)
     }
+}
+
+/// Makes axum's `ConnectInfo<SocketAddr>` extractor work. The port is 0, since a proxy doesn't report the client's.
+#[cfg(feature = "axum")]
+fn with_connect_info(mut request: http::Request<Body>) -> http::Request<Body> {
+    if let Some(remote) = request.extensions().get::<web::ConnectionInfo>() {
+        let address = std::net::SocketAddr::new(remote.address, 0);
+        request.extensions_mut().insert(axum::extract::ConnectInfo(address));
+    }
+    request
 }
 
 /// Wraps a web module's router as a local service.

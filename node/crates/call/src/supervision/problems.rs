@@ -25,6 +25,8 @@ pub enum Problem {
     Fence,
     /// The node's store is unreachable.
     StoreUnreachable,
+    /// The application's connection pool cannot provide a connection.
+    Pool,
     /// Store operations are failing for some entity keys.
     Store,
     /// An entity's stored reminders cannot be decoded.
@@ -54,6 +56,7 @@ impl Problem {
         Self::Unreadable,
         Self::Fence,
         Self::StoreUnreachable,
+        Self::Pool,
         Self::Store,
         Self::CorruptEntity,
         Self::Index,
@@ -67,8 +70,9 @@ impl Problem {
         Self::StoreGrowth,
     ];
 
-    /// The problems that concern stored data, rather than the ability of a node to run the module.
+    /// The problems that concern stored data or load, rather than the ability of a node to run the module.
     pub const DATA: &[Self] = &[
+        Self::Pool,
         Self::Index,
         Self::Deletion,
         Self::DeadLetters,
@@ -84,6 +88,7 @@ impl Problem {
             Self::Unreadable => "unreadable-state",
             Self::Fence => "fence",
             Self::StoreUnreachable => "store-unreachable",
+            Self::Pool => "connection-pool",
             Self::Store => "store",
             Self::CorruptEntity => "corrupt-entity",
             Self::Index => "index",
@@ -100,7 +105,7 @@ impl Problem {
 
     /// Returns `false` if all of a module's shards report the same text, because they share the store and its indexes.
     fn is_specific_to_shard(self) -> bool {
-        !matches!(self, Self::StoreUnreachable | Self::StoreGrowth | Self::IndexBuild | Self::Query)
+        !matches!(self, Self::StoreUnreachable | Self::Pool | Self::StoreGrowth | Self::IndexBuild | Self::Query)
     }
 
     /// Returns the bit that represents this kind in [`ActiveProblems::mask`].

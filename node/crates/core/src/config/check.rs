@@ -30,6 +30,9 @@ impl Settings {
         check_auth(&self.auth, &mut errors);
         check_ingress(&self.ingress, &mut errors);
         self.check_log(&mut errors);
+        if self.sql.max_connections < 2 {
+            errors.add("sql.max_connections", "must be at least 2, so that jobs leave a connection for requests");
+        }
         errors.0
     }
 

@@ -21,9 +21,9 @@ const PREFIX: &str = "OUTPOST_";
 pub(super) fn variable_of(key: &str) -> String {
     format!("{PREFIX}{}", key.to_ascii_uppercase().replace('-', "_").replace('.', "__"))
 }
-/// `OUTPOST_*` variables that are not settings. `OUTPOST_CONFIG` selects the configuration file, and the rest are read
-/// by the `outpost` CLI.
-const RESERVED_VARIABLES: [&str; 5] = ["CONFIG", "NODE", "CONTEXT", "CONTEXTS", "TOKEN_FILE"];
+/// `OUTPOST_*` variables that are not settings. `OUTPOST_CONFIG` selects the configuration file, `OUTPOST_FLAGS` holds
+/// command-line flags, and the rest are read by the `outpost` CLI.
+const RESERVED_VARIABLES: [&str; 6] = ["CONFIG", "FLAGS", "NODE", "CONTEXT", "CONTEXTS", "TOKEN_FILE"];
 
 /// The sources from which a node reads its settings.
 ///

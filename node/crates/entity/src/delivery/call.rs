@@ -12,6 +12,7 @@ use outpost_call::context::{
     wire::{Decode, Encode},
 };
 use outpost_module::{
+    delivery::routes::MethodRoutes,
     jobs::description::JobId,
     service::envelope::{JsonRequest, MethodArgs},
 };
@@ -143,6 +144,14 @@ impl Call {
         let mut call = Self::from_parts(String::new(), None, Bytes::new(), String::new());
         call.options.job = Some(JobAction::Cancel(id));
         call
+    }
+
+    /// Returns `true` if the call neither waits for earlier ones nor holds up later ones.
+    pub(crate) fn is_unordered(&self, routes: &MethodRoutes) -> bool {
+        self.options.is_unordered
+            || self.options.start.is_some()
+            || self.options.deadline.is_some()
+            || routes.queues.get(&self.method).is_some_and(|queue| queue.is_ordered == Some(false))
     }
 
     /// Returns a copy of an event that is addressed to one of its subscribers.

@@ -29,7 +29,7 @@ use outpost_call::{
 };
 use outpost_core::machine::probes::{self, SafetyRule};
 use outpost_module::{
-    Broadcast, FactoryInputs,
+    FactoryInputs,
     delivery::{attempt::DeliveryEngine, source::SupervisedSource},
 };
 use outpost_proto::{
@@ -48,7 +48,7 @@ use outpost_store::{
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 use tonic::Status;
 
@@ -70,31 +70,10 @@ const MIN_SHARD_CONCURRENCY: usize = 16;
 /// Each shard gets a share proportional to its hash range, but no less than [`MIN_SHARD_BUFFER_BYTES`].
 const MAX_BUFFER_BYTES: usize = 4 << 20;
 const MIN_SHARD_BUFFER_BYTES: usize = 64 << 10;
-/// Minimum interval between polls of the outbox. Polling picks up entries whose [`CommitNotification`] was lost.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay before retrying a failed scan of the outbox.
 const SCAN_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The [`ShardTime`] at which a dispatcher is created. This leaves room to backdate the entries of previous owners.
 const START_TIME: Duration = Duration::from_secs(365 * 24 * 3600);
-
-/// Notification that a module committed outbox entries in its own database transaction.
-///
-/// It is broadcast to the module's companion dispatcher, using the companion's name as the key.
-#[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct CommitNotification {
-    #[prost(uint32, tag = "1")]
-    pub(crate) hash: u32,
-    #[prost(string, repeated, tag = "2")]
-    pub(crate) lanes: Vec<String>,
-    /// The method of the entry in each lane.
-    #[prost(string, repeated, tag = "3")]
-    pub(crate) methods: Vec<String>,
-}
-
-impl prost::Name for CommitNotification {
-    const NAME: &str = "Written";
-    const PACKAGE: &str = "outpost.outbox";
-}
 
 /// Delivers the outbox entries of a shard. Only the current owner of the shard runs a dispatcher.
 #[derive(Debug)]
@@ -112,7 +91,6 @@ pub(crate) struct Dispatcher {
     deadlines: DeadlineWatch,
     awaited: AwaitedMethods,
     slow_keys: SlowKeys,
-    written: Broadcast<CommitNotification>,
     commands: CommandQueue<(DeliverySelector, Action)>,
     /// Number of operator commands and deletions that have modified the outbox.
     commands_executed: AtomicU64,
@@ -151,11 +129,7 @@ impl Dispatcher {
             rows: inputs.rows.clone()?,
             engine: DeliveryEngine::of(&inputs.context),
             channel: Channel::of_module(Arc::clone(&routes.sender), Arc::clone(&inputs.table)).for_outbox(),
-            lanes: Mutex::new(if routes.has_own_tables() {
-                Lanes::for_own_tables(concurrency)
-            } else {
-                Lanes::new(concurrency, buffer_bytes)
-            }),
+            lanes: Mutex::new(Lanes::new(concurrency, buffer_bytes)),
             routes,
             changed: Notify::new(),
             may_have_work: Notify::new(),
@@ -163,7 +137,6 @@ impl Dispatcher {
             deadlines: DeadlineWatch::default(),
             awaited: AwaitedMethods::default(),
             slow_keys: SlowKeys::default(),
-            written: Broadcast::of(&inputs.topics),
             commands: CommandQueue::default(),
             commands_executed: AtomicU64::new(0),
             scanned_revision: Mutex::default(),
@@ -337,40 +310,12 @@ impl Dispatcher {
             }
         }
     }
-
-    /// Watches for entries that the module commits in its own database transactions. Never returns.
-    async fn watch_own_tables(&self) {
-        // Subscribe before the first scan, so that a commit in between is not missed.
-        let mut commits = self.written.subscribe(self.engine.context.module().as_str()).await;
-        loop {
-            let started = Instant::now();
-            // The error can be ignored, since the node's health probe already reports store failures.
-            let _ = self.scan_buckets().await;
-            // Summarizing a large backlog is expensive, so limit it to about 5% of the time.
-            let interval = POLL_INTERVAL.max(started.elapsed() * 20);
-            let follow = async {
-                while let Ok(written) = commits.recv().await {
-                    for (lane, method) in written.lanes.iter().zip(&written.methods) {
-                        self.update(|lanes, now| {
-                            lanes.written(lane, method, written.hash as u16, self.engine.now(), now)
-                        });
-                    }
-                }
-            };
-            // If the subscription reports a gap, `follow` returns early and we poll the store right away.
-            let _ = timeout(interval, follow).await;
-        }
-    }
 }
 
 #[async_trait::async_trait]
 impl SupervisedSource for Dispatcher {
     async fn deliver(self: Arc<Self>) {
-        if self.routes.has_own_tables() {
-            tokio::join!(self.dispatch(), self.watch_own_tables(), self.watch_pauses(), self.watch_claims());
-        } else {
-            tokio::join!(self.dispatch(), self.enforce_deadlines(), self.watch_pauses(), self.watch_claims());
-        }
+        tokio::join!(self.dispatch(), self.enforce_deadlines(), self.watch_pauses(), self.watch_claims());
     }
 
     async fn wait_for_work(&self) {

@@ -13,6 +13,7 @@ use outpost_module::{
         description::{Job, JobId, describe},
         runner::{JobRunner, id_problem},
     },
+    messages::DbTransaction,
     queue_options::stored_key,
 };
 use outpost_proto::{
@@ -30,10 +31,10 @@ use tonic::Status;
 use super::{
     call::{Call, JobAction},
     new_job,
-    outbox::{add_to_transaction, check_key, check_reply_method, check_request},
+    outbox::{check_key, check_reply_method, check_request},
     queue::Queue,
+    sender::{CallSender, Transaction},
 };
-use crate::value::Entity;
 
 /// Maximum time to wait for the store. This is long enough to outlast a failover.
 const STORE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -80,7 +81,7 @@ struct NodeJobs {
 impl<R: Receivers> JobQueue<R> {
     /// Creates a queue that is not connected to a node, for use in unit tests.
     ///
-    /// Jobs are never run, deduplicated or found, but can be inspected with [`JobQueue::enqueued`] or [`Entity::sent`].
+    /// Jobs are never run, deduplicated or found, but can be inspected with [`JobQueue::enqueued`] or [`Entity::sent`](crate::Entity::sent).
     #[must_use]
     pub fn detached() -> Self {
         Self(Destination::Detached(Arc::default()), PhantomData)
@@ -97,7 +98,7 @@ impl<R: Receivers> JobQueue<R> {
 
     /// Stores a job, and returns its ID once it has been committed.
     ///
-    /// This is a transaction of its own. In a method of a durable entity, use [`JobQueue::enqueue_in`] instead.
+    /// This is a transaction of its own. To commit the job with other changes, use [`JobQueue::enqueue_in`].
     ///
     /// # Errors
     ///
@@ -161,9 +162,9 @@ impl<R: Receivers> JobQueue<R> {
         }
     }
 
-    /// Adds a job to a durable entity's current transaction, and returns its ID.
+    /// Adds a job to a `Tx` or to a durable entity's current transaction, and returns its ID.
     ///
-    /// The job exists if and only if the transaction commits. With [`Call::reply_to`], the entity receives the job's
+    /// The job exists if and only if the transaction commits. With [`Call::reply_to`], an entity receives the job's
     /// outcome, even if the job is cancelled.
     ///
     /// # Examples
@@ -184,11 +185,11 @@ impl<R: Receivers> JobQueue<R> {
     ///
     /// # Errors
     ///
-    /// Returns `INTERNAL` if the module's entities are not durable, and the errors of
+    /// Returns `INTERNAL` for an entity that is not durable, and the errors of
     /// [`Outbox::send`](crate::Outbox::send).
-    pub fn enqueue_in<T, Req, Res, Position, const METHOD: u32>(
+    pub fn enqueue_in<Req, Res, Position, const METHOD: u32>(
         &self,
-        entity: &mut Entity<T>,
+        transaction: &mut impl Transaction,
         call: Call<Req, Res, METHOD>,
     ) -> Result<JobId, Status>
     where
@@ -196,14 +197,66 @@ impl<R: Receivers> JobQueue<R> {
     {
         let mut call = call.untyped();
         self.check(&call)?;
-        if let Some(node) = self.node() {
-            node.check_durable()?;
-            check_reply_method(&node.context, &node.runner.routes, &call)?;
-        }
         let id = self.generate_id();
         call.options.job = Some(JobAction::Enqueue(id.clone()));
-        add_to_transaction(entity, vec![call])?;
+        match (transaction.sender(), &self.0) {
+            (CallSender::Entity(entity), Destination::Detached(_)) => entity.add_calls(vec![call])?,
+            (CallSender::Entity(entity), Destination::Node(node)) => {
+                node.check_durable()?;
+                check_reply_method(&node.context, &node.runner.routes, &call)?;
+                entity.add_calls(vec![call])?;
+            }
+            (CallSender::Sql(..), Destination::Detached(calls)) => calls.lock().push(call),
+            (CallSender::Sql(messages, key), Destination::Node(node)) => {
+                new_job::add_to_sql(&node.context, &node.runner, messages, key, vec![call])?;
+            }
+        }
         Ok(id)
+    }
+
+    /// Adds a job to a `Tx`, unless one with the same method and request is still waiting for its first attempt.
+    ///
+    /// Use this for work that reads the current state, such as updating a search index. Whichever job remains starts
+    /// after the commit, so it sees this transaction's changes. If the other one is already running, this one waits for it
+    /// to finish. Unique jobs are only ordered among themselves.
+    ///
+    /// A duplicate is never an error. Above the `READ COMMITTED` isolation level, it runs too.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use outpost::{JobQueue, Status, Tx};
+    /// # use outpost_docs::v1::{CounterCall, CounterHandle, Name};
+    ///
+    /// fn recount_soon(jobs: &JobQueue<CounterHandle>, tx: &mut Tx, name: &Name) -> Result<(), Status> {
+    ///     jobs.enqueue_unique_in(tx, CounterCall::add(name).after(Duration::from_secs(5)))
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of [`JobQueue::enqueue_in`].
+    pub fn enqueue_unique_in<Req, Res, Position, const METHOD: u32>(
+        &self,
+        tx: &mut impl DbTransaction,
+        call: Call<Req, Res, METHOD>,
+    ) -> Result<(), Status>
+    where
+        R: Receives<METHOD, Position>,
+    {
+        let call = call.untyped();
+        self.check(&call)?;
+        match &self.0 {
+            Destination::Detached(calls) => calls.lock().push(call),
+            Destination::Node(node) => {
+                let job = new_job::build_without_entity(&node.context, &node.runner, call)?;
+                let order = new_job::unique_order(&job);
+                tx.messages().0.enqueue(&node.runner, vec![(job, order)])?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns a job, or `None` if it doesn't exist or this module is not allowed to call its method.
@@ -239,7 +292,7 @@ impl<R: Receivers> JobQueue<R> {
         node.request("cancel a job", node.runner.cancel(id)).await
     }
 
-    /// Cancels a job if and when a durable entity's current transaction commits.
+    /// Cancels a job if and when a `Tx` or a durable entity's current transaction commits.
     ///
     /// This has no effect on a job that has finished, or that another module has enqueued.
     ///
@@ -247,16 +300,22 @@ impl<R: Receivers> JobQueue<R> {
     ///
     /// # Errors
     ///
-    /// Returns `INTERNAL` if the module's entities are not durable, `INVALID_ARGUMENT` if no job can have the ID, and
+    /// Returns `INTERNAL` for an entity that is not durable, `INVALID_ARGUMENT` if no job can have the ID, and
     /// `RESOURCE_EXHAUSTED` if the transaction is too large.
-    pub fn cancel_in<T>(&self, entity: &mut Entity<T>, id: &str) -> Result<(), Status> {
+    pub fn cancel_in(&self, transaction: &mut impl Transaction, id: &str) -> Result<(), Status> {
         if let Some(problem) = id_problem(id) {
             return Err(Status::invalid_argument(problem));
         }
-        if let Some(node) = self.node() {
-            node.check_durable()?;
+        match (transaction.sender(), self.node()) {
+            (CallSender::Entity(entity), node) => {
+                node.map_or(Ok(()), NodeJobs::check_durable)?;
+                entity.add_calls(vec![Call::cancellation(id.to_owned().into())])
+            }
+            (CallSender::Sql(..), None) => Ok(()),
+            (CallSender::Sql(messages, _), Some(node)) => {
+                messages.cancel(&node.runner, node.context.module().module(), id)
+            }
         }
-        add_to_transaction(entity, vec![Call::cancellation(id.to_owned().into())])
     }
 
     /// Stores the limits for one [key](Queue::key) of a method, which replace the per-key limits of its queue.
@@ -338,13 +397,6 @@ impl<R: Receivers> JobQueue<R> {
     /// Inserts a job unless its ID is in use. Returns what was sent to the store, or `None` if the queue is detached.
     async fn store(&self, id: JobId, mut call: Call) -> Result<Option<(&NodeJobs, Arc<NewJob>)>, Status> {
         self.check(&call)?;
-        if call.options.reply_to.is_some() {
-            return Err(Status::failed_precondition(format!(
-                "cannot enqueue a call to `{}` that has a reply method; enqueue it from an entity with \
-                 `JobQueue::enqueue_in`",
-                call.method
-            )));
-        }
         let node = match &self.0 {
             Destination::Node(node) => node,
             Destination::Detached(calls) => {
@@ -353,12 +405,7 @@ impl<R: Receivers> JobQueue<R> {
             }
         };
         call.options.job = Some(JobAction::Enqueue(id));
-        let job = Arc::new(new_job::build(&node.context, &node.runner, &[], call));
-        if node.runner.is_deleted(&job) {
-            return Err(Status::not_found(
-                "cannot enqueue the job, because its ID or key starts with a deleted prefix",
-            ));
-        }
+        let job = Arc::new(new_job::build_without_entity(&node.context, &node.runner, call)?);
         let stored = node.request("enqueue a job", node.runner.store.enqueue(Arc::clone(&job))).await;
         // Even a failed statement may have taken effect.
         node.runner.announce_job(&job);

@@ -1,13 +1,19 @@
 //! Turns calls into jobs.
 
+use std::sync::Arc;
+
 use outpost_module::{
     Context,
     jobs::{description::JobId, runner::JobRunner},
+    messages::{JobOrder, Messages},
 };
 use outpost_proto::shard::Key;
 use outpost_store::{
     batch::EntityChange,
-    jobs::row::{JobPayload, NewJob},
+    jobs::{
+        row::{JobPayload, NewJob},
+        streams::StreamId,
+    },
 };
 use tonic::Status;
 
@@ -59,6 +65,60 @@ pub(super) fn build(context: &Context, runner: &JobRunner, sender_key: &[u8], ca
             ..JobPayload::default()
         },
     }
+}
+
+/// Returns the job for a call that no entity has sent.
+pub(super) fn build_without_entity(context: &Context, runner: &JobRunner, call: Call) -> Result<NewJob, Status> {
+    if call.options.reply_to.is_some() {
+        return Err(Status::failed_precondition(format!(
+            "cannot enqueue a call to `{}` that has a reply method; enqueue it from an entity with \
+             `JobQueue::enqueue_in`",
+            call.method
+        )));
+    }
+    let job = build(context, runner, &[], call);
+    if runner.is_deleted(&job) {
+        return Err(Status::not_found("cannot enqueue the job, because its ID or key starts with a deleted prefix"));
+    }
+    Ok(job)
+}
+
+/// Adds calls to a SQL transaction. With a key, they have the same order as those of an entity with that key.
+pub(super) fn add_to_sql(
+    context: &Context,
+    runner: &Arc<JobRunner>,
+    messages: &mut Messages,
+    key: Option<&Key>,
+    calls: Vec<Call>,
+) -> Result<(), Status> {
+    let mut jobs = Vec::with_capacity(calls.len());
+    for call in calls {
+        check_backlog(runner, &call.method)?;
+        let is_unordered = call.is_unordered(&runner.routes);
+        let job = build_without_entity(context, runner, call)?;
+        let mut order = JobOrder::Unordered;
+        if !is_unordered && let Some(key) = key {
+            let receiver = runner.routes.module_of(&job.queue).as_bytes();
+            order = JobOrder::Ordered(stream_id(&[job.sender.as_bytes(), key.as_bytes(), receiver, &job.receiver_key]));
+        }
+        jobs.push((job, order));
+    }
+    messages.enqueue(runner, jobs)
+}
+
+/// Returns the order of a job that is only needed once among those with the same method and request.
+pub(super) fn unique_order(job: &NewJob) -> JobOrder {
+    JobOrder::Unique(stream_id(&[job.queue.as_bytes(), &job.payload.request]))
+}
+
+fn stream_id(parts: &[&[u8]]) -> StreamId {
+    let mut hasher = blake3::Hasher::new();
+    for part in parts {
+        hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
+    }
+    let mut stream = StreamId::default();
+    hasher.finalize_xof().fill(&mut stream);
+    stream
 }
 
 /// Moves the jobs and cancellations among an entity's calls into its change, and returns the calls for its outbox.

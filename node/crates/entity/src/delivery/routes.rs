@@ -4,12 +4,8 @@ use std::sync::Arc;
 
 use indexmap::IndexMap;
 use outpost_call::call::channel::DeclaredCalls;
-use outpost_core::config::SchemaName;
 use outpost_module::{delivery::routes::MethodRoutes, service::definition::EventAdapter};
-use outpost_proto::{
-    id::{ModuleName, Timestamp},
-    shard::Key,
-};
+use outpost_proto::{id::Timestamp, shard::Key};
 use outpost_store::entry;
 use twox_hash::XxHash3_64;
 
@@ -20,23 +16,14 @@ use super::call::Call;
 pub struct OutboxRoutes {
     /// The sending module and the calls it has declared.
     pub sender: Arc<DeclaredCalls>,
-    /// The module that runs the dispatcher. This is normally the sender, but a sender that manages its own tables uses
-    /// a companion module instead.
-    pub dispatcher: ModuleName,
     /// Method paths of the subscribers, indexed by event type.
     pub subscribers: IndexMap<String, Vec<String>>,
     /// The conversion of an event for each subscriber that is defined in Rust, indexed by method path.
     pub event_adapters: IndexMap<String, EventAdapter>,
     pub methods: Arc<MethodRoutes>,
-    /// The schema of the node's store, or `None` if the node doesn't use PostgreSQL.
-    pub postgres_schema: Option<SchemaName>,
 }
 
 impl OutboxRoutes {
-    pub(super) fn has_own_tables(&self) -> bool {
-        self.sender.module != self.dispatcher
-    }
-
     /// Returns the lane that a call waits in, which is the name of the receiving module.
     pub(crate) fn lane<'a>(&'a self, call: &'a Call) -> &'a str {
         self.methods.module_of(&call.method)
@@ -47,11 +34,7 @@ impl OutboxRoutes {
     /// For an ordered call, this is a hash of the sending and receiving keys. An unkeyed receiver is treated as having a
     /// single key.
     pub(crate) fn stream(&self, sender: &Key, call: &Call, deadline: Option<Timestamp>) -> Vec<u8> {
-        let is_unordered = call.options.is_unordered
-            || call.options.start.is_some()
-            || deadline.is_some()
-            || self.methods.queues.get(&call.method).is_some_and(|queue| queue.is_ordered == Some(false));
-        if is_unordered {
+        if call.is_unordered(&self.methods) {
             return entry::unique_stream(deadline);
         }
         let receiver = self.methods.receiver_key(&call.method, &call.request);

@@ -34,6 +34,8 @@ pub(super) enum Parameter {
         ty: Type,
         is_mutable: bool,
     },
+    /// `&mut Tx`.
+    Tx,
     Key,
     Metadata,
     /// `Reply<Request, Response>`.
@@ -89,6 +91,10 @@ impl Service {
         format_ident!("{}{suffix}", self.ident, span = Span::call_site())
     }
 
+    pub(super) fn takes_tx(&self) -> bool {
+        self.methods.iter().any(Method::takes_tx)
+    }
+
     /// Returns the name of the struct for a method's arguments, such as `MailSendArgs`.
     pub(super) fn args(&self, method: &Method) -> Ident {
         self.item(&format!("{}Args", method.ident.unraw().to_string().to_upper_camel_case()))
@@ -112,6 +118,10 @@ impl Method {
 
     pub(super) fn is_read_only(&self) -> bool {
         matches!(self.parameters.first(), Some(Parameter::Entity { is_mutable: false, .. }))
+    }
+
+    pub(super) fn takes_tx(&self) -> bool {
+        self.parameters.iter().any(|parameter| matches!(parameter, Parameter::Tx))
     }
 
     pub(super) fn takes_metadata(&self) -> bool {

@@ -66,6 +66,13 @@ pub(super) fn service(arguments: TokenStream, block: &ItemImpl, errors: &mut Vec
             errors.push(Error::new_spanned(option, "this option only applies to a `pub async fn` that takes `&self`"));
         }
     }
+    if service.state.is_some() {
+        for method in service.methods.extract_if(.., |method| method.takes_tx()) {
+            let message =
+                "a service with entities cannot take a `Tx`; move this method to another module, and send it a call";
+            errors.push(Error::new_spanned(&method.ident, message));
+        }
+    }
     if service.methods.is_empty() && errors.is_empty() {
         errors
             .push(Error::new_spanned(&block.self_ty, "a service needs at least one `pub async fn` that takes `&self`"));
@@ -176,6 +183,9 @@ fn parameter(input: &PatType, is_first: bool, service: &mut Service) -> syn::Res
             }
             return Ok(Parameter::Entity { is_mutable: reference.mutability.is_some(), ty: state.clone() });
         }
+        if outpost_type(&reference.elem, "Tx").is_some() && reference.mutability.is_some() {
+            return Ok(Parameter::Tx);
+        }
         if outpost_type(&reference.elem, "CallMetadata").is_some() {
             return Ok(Parameter::Metadata);
         }
@@ -183,6 +193,10 @@ fn parameter(input: &PatType, is_first: bool, service: &mut Service) -> syn::Res
     if let Some(&[state]) = outpost_type(&ty, "Entity").as_deref() {
         service.state.get_or_insert_with(|| state.clone());
         return Err(Error::new_spanned(&ty, "take `&Entity` to read the entity, or `&mut Entity` to change it"));
+    }
+    let referent = if let Type::Reference(reference) = &ty { &reference.elem } else { &ty };
+    if outpost_type(referent, "Tx").is_some() {
+        return Err(Error::new_spanned(&ty, "take `&mut Tx`; the transaction commits when the method returns `Ok`"));
     }
     if outpost_type(&ty, "Streaming").is_some() {
         let message = "a Rust method cannot take a stream; take a `Vec`, or define this service in a `.proto` file";
@@ -275,6 +289,13 @@ fn check(method: &Method, function: &ImplItemFn) -> syn::Result<()> {
     if output.item.is_some() && matches!(parameters.first(), Some(Parameter::Entity { .. })) {
         let message =
             "a method that takes an `Entity` cannot return a stream; take a `Key`, and use `Queries` to read it";
+        return Err(Error::new_spanned(&output.value, message));
+    }
+    if parameters.iter().filter(|parameter| matches!(parameter, Parameter::Tx)).count() > 1 {
+        return Err(Error::new_spanned(&method.ident, "a method can only take one `Tx`"));
+    }
+    if method.takes_tx() && output.item.is_some() {
+        let message = "a method that takes a `Tx` cannot return a stream; give the service a `Db`, and read from that";
         return Err(Error::new_spanned(&output.value, message));
     }
     if method.reply().is_some() {

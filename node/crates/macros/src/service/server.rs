@@ -19,7 +19,8 @@ pub(super) fn fake_trait(service: &Service) -> TokenStream {
     let mut methods = Vec::new();
     for method in service.methods.iter().filter(|method| method.reply().is_none()) {
         let Method { ident, docs, output: Output { declared, .. }, .. } = method;
-        let parameters = method.parameters.iter().map(|parameter| match parameter {
+        let parameters = method.parameters.iter().filter(|parameter| !matches!(parameter, Parameter::Tx));
+        let parameters = parameters.map(|parameter| match parameter {
             Parameter::Argument(Argument { field, ty, .. }) => quote! { #field: #ty },
             Parameter::Metadata => quote_spanned! { Span::mixed_site()=> metadata: &::outpost::CallMetadata },
             _ => quote_spanned! { Span::mixed_site()=> key: ::outpost::Key },
@@ -115,8 +116,12 @@ fn registration(service: &Service, signatures: &[TokenStream]) -> TokenStream {
     let bodies = (0..).zip(methods).map(|(index, method)| body(service, method, index));
     let functions = quote! { #(#signatures { #bodies })* };
     let Some(state) = &service.state else {
+        let (local, value) = match service.takes_tx() {
+            true => (quote!(__outpost::WithDb<#ty>), quote!(__outpost::WithDb::new(self))),
+            false => (quote!(#ty), quote!(self)),
+        };
         return quote! {
-            impl __OutpostLocal for #ty {
+            impl __OutpostLocal for #local {
                 #functions
             }
 
@@ -130,7 +135,7 @@ fn registration(service: &Service, signatures: &[TokenStream]) -> TokenStream {
                 }
 
                 fn into_built(self) -> ::std::vec::Vec<__outpost::BuiltService> {
-                    <#server>::new::<dyn __OutpostLocal>(::std::sync::Arc::new(self)).into_built()
+                    <#server>::new::<dyn __OutpostLocal>(::std::sync::Arc::new(#value)).into_built()
                 }
             }
         };
@@ -159,15 +164,23 @@ fn registration(service: &Service, signatures: &[TokenStream]) -> TokenStream {
 }
 
 /// Returns the statements that call `function` with the parts of `request`, and evaluate to the response.
-fn invocation(service: &Service, method: &Method, function: &TokenStream, entity: &TokenStream) -> TokenStream {
+///
+/// `transaction` is the method's entity or `Tx`. It is `None` for a fake, which gets the entity's key and no `Tx`.
+fn invocation(
+    service: &Service,
+    method: &Method,
+    function: &TokenStream,
+    transaction: Option<TokenStream>,
+) -> TokenStream {
     let args = service.args(method);
     let Output { declared, value, item, refusal } = &method.output;
-    let inputs = method.parameters.iter().map(|parameter| match parameter {
-        Parameter::Entity { .. } => entity.clone(),
-        Parameter::Key => key_input(),
-        Parameter::Metadata => quote! { &metadata },
-        Parameter::Reply { .. } => quote! { request },
-        Parameter::Argument(Argument { field, .. }) => quote! { request.args.#field },
+    let inputs = method.parameters.iter().filter_map(|parameter| match parameter {
+        Parameter::Entity { .. } => Some(transaction.clone().unwrap_or_else(key_input)),
+        Parameter::Tx => transaction.clone(),
+        Parameter::Key => Some(key_input()),
+        Parameter::Metadata => Some(quote! { &metadata }),
+        Parameter::Reply { .. } => Some(quote! { request }),
+        Parameter::Argument(Argument { field, .. }) => Some(quote! { request.args.#field }),
     });
     let metadata =
         method.takes_metadata().then(|| quote! { let mut request = request; let metadata = request.take_metadata(); });
@@ -205,9 +218,8 @@ fn keep_metadata(method: &Method) -> Option<TokenStream> {
 /// Returns the body of a local method that has no entity. `receiver` evaluates to the implementation.
 fn plain_body(service: &Service, method: &Method, receiver: &TokenStream, function: &TokenStream) -> TokenStream {
     let keep_metadata = keep_metadata(method);
-    let invocation = invocation(service, method, function, &key_input());
-    // If the method's future is not `Send`, the error points at its name.
-    let future = quote_spanned! { method.ident.span()=> ::std::boxed::Box::pin(async move { #invocation.map(__outpost::Response::new) }) };
+    let invocation = invocation(service, method, function, None);
+    let future = boxed(method, &quote! { #invocation.map(__outpost::Response::new) });
     quote! {
         #keep_metadata
         let service = #receiver;
@@ -216,13 +228,44 @@ fn plain_body(service: &Service, method: &Method, receiver: &TokenStream, functi
     }
 }
 
+/// Returns the body of a local method that takes a `Tx`.
+fn tx_body(service: &Service, method: &Method, function: &TokenStream) -> TokenStream {
+    let keep_metadata = keep_metadata(method);
+    let invocation = invocation(service, method, function, Some(quote!(transaction.tx())));
+    let statements = quote! {
+        let mut transaction = match self.begin(&request).await? {
+            __outpost::Begun::Run(transaction) => transaction,
+            __outpost::Begun::Replay(response) => return ::core::result::Result::Ok(response),
+        };
+        let service = &self.service;
+        let request = request.into_inner();
+        let result = { #invocation };
+        transaction.end(result).await
+    };
+    let future = boxed(method, &statements);
+    quote! {
+        #keep_metadata
+        #future
+    }
+}
+
+/// Returns the future that runs `statements`. If it is not `Send`, the error points at the method's name.
+fn boxed(method: &Method, statements: &TokenStream) -> TokenStream {
+    quote_spanned! { method.ident.span()=> ::std::boxed::Box::pin(__outpost::counted(async move { #statements })) }
+}
+
 fn body(service: &Service, method: &Method, index: u16) -> TokenStream {
     let ty = &service.ty;
     let ident = &method.ident;
     let function = quote! { <#ty>::#ident };
+    if method.takes_tx() {
+        return tx_body(service, method, &function);
+    }
     let Some(Parameter::Entity { ty: state, is_mutable }) = method.parameters.first() else {
         let receiver = if service.state.is_some() {
             quote!(::outpost::codegen::KeyedService::methods(self))
+        } else if service.takes_tx() {
+            quote!(&self.service)
         } else {
             quote!(self)
         };
@@ -241,7 +284,7 @@ fn body(service: &Service, method: &Method, index: u16) -> TokenStream {
         _ => (request_type(service, method), quote!(__outpost::JsonRequest::key), quote!(::core::result::Result::Ok)),
     };
     let response = response_type(service, method);
-    let invocation = invocation(service, method, &function, &quote!(entity));
+    let invocation = invocation(service, method, &function, Some(quote!(entity)));
     let keep_metadata = keep_metadata(method);
     // If the state type lacks a trait, the error is reported at this token, and only once for all methods.
     let receiver = Ident::new("self", Span::call_site().located_at(service.state.span()));
@@ -343,6 +386,7 @@ fn method_definition(service: &Service, method: &Method) -> TokenStream {
     let is_idempotent = options.is_idempotent;
     let is_internal = options.is_internal;
     let is_retired = options.is_retired;
+    let takes_tx = method.takes_tx();
     let message = output.message();
     let request = match reply_codec(method) {
         Some(codec) => quote! { #codec.request },
@@ -366,6 +410,7 @@ fn method_definition(service: &Service, method: &Method) -> TokenStream {
             is_idempotent: #is_idempotent,
             is_internal: #is_internal,
             is_retired: #is_retired,
+            takes_tx: #takes_tx,
             request: #request,
             refusal: #refusal_codec.schema,
             subscription: #subscription,

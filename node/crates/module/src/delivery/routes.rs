@@ -18,6 +18,8 @@ pub struct MethodRoutes {
     pub queues: IndexMap<String, Arc<QueueOptions>>,
     /// Paths of the methods that commit their change and the end of the call in one transaction.
     pub transactional: IndexSet<String>,
+    /// Paths of the methods that take a `Tx`.
+    pub sql_methods: IndexSet<String>,
     /// The methods that receive replies whose own method is missing, indexed by service name.
     pub reply_fallbacks: IndexMap<String, String>,
 }

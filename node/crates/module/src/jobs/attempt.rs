@@ -13,7 +13,7 @@ use outpost_proto::{
 };
 use outpost_store::{
     entry::{EntryId, REPLY_LANE},
-    jobs::row::{JobRow, JobUpdate},
+    jobs::row::{JobMark, JobRow, JobUpdate},
 };
 use tokio::time::sleep;
 use tonic::Status;
@@ -34,6 +34,8 @@ use crate::delivery::{
 
 /// Delay before retrying a failed write to the store.
 const STORE_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// How long the result of a job waits for others, if its receiver has already committed it.
+const APPLIED_LINGER: Duration = Duration::from_millis(20);
 /// Delay before a job that didn't reach its method can be claimed again.
 const POSTPONE_DELAY: Duration = Duration::from_millis(500);
 
@@ -223,9 +225,12 @@ impl Drop for ClaimedAttempt {
 /// Stores an update, retrying until the store responds, and tells whoever may be waiting for it. Returns `true` if the
 /// update is known to have applied.
 pub(super) async fn save(runner: &JobRunner, queue: &QueueState, update: JobUpdate) -> bool {
+    let limited = runner.options(&queue.name).filter(|options| options.is_limited());
+    let holds_up_others = limited.is_some() || update.reply.is_some() || !update.stream.is_empty();
+    let linger = if update.mark == JobMark::Applied && !holds_up_others { APPLIED_LINGER } else { Duration::ZERO };
     let update = Arc::new(update);
     let is_applied = loop {
-        match runner.store.update_job(Arc::clone(&update)).await {
+        match runner.store.update_job(Arc::clone(&update), linger).await {
             Ok(is_applied) => break is_applied,
             // The node's health probe reports store failures.
             Err(_) => sleep(STORE_RETRY_DELAY).await,
@@ -235,10 +240,13 @@ pub(super) async fn save(runner: &JobRunner, queue: &QueueState, update: JobUpda
     if has_ended {
         output::announce_end(&runner.output_notices, &update.id);
     }
+    if update.state.is_finished() && !update.stream.is_empty() {
+        runner.announce_stream(&update.stream);
+    }
     if let Some(reply) = &update.reply {
         runner.announce(&reply.queue);
     }
-    if let Some(options) = runner.options(&queue.name).filter(|options| options.is_limited()) {
+    if let Some(options) = limited {
         for member in runner.limit_group(options).queues {
             runner.announce(&member);
         }
@@ -286,7 +294,7 @@ impl Deliverable for ClaimedAttempt {
             return Ok(());
         }
         let update = JobUpdate { history: running.clone(), ..self.row.to_update() };
-        match self.runner.store.update_job(Arc::new(update)).await {
+        match self.runner.store.update_job(Arc::new(update), Duration::ZERO).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(DeliveryError::Postponed("the job has changed in the store".to_owned())),
             Err(error) => Err(DeliveryError::Postponed(error.to_string())),

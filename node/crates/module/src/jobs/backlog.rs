@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     queue::{QueueCounts, QueueState, cron_name},
     runner::JobRunner,
+    streams,
 };
 use crate::delivery::source::{CRASH_SUSPECTS_MESSAGE, MAX_LAG_MS, MISSING_METHOD_PREFIX};
 
@@ -57,6 +58,7 @@ pub(super) async fn count(runner: &JobRunner) -> Result<bool, StoreError> {
         let counts = by_queue.entry(count.queue).or_default();
         match count.state {
             JobState::Scheduled => counts.scheduled = count.jobs,
+            JobState::Blocked => counts.blocked = count.jobs,
             JobState::Ready => counts.ready = count.jobs,
             JobState::Running => counts.running = count.jobs,
             _ => counts.dead_letters = count.jobs,
@@ -71,6 +73,9 @@ pub(super) async fn count(runner: &JobRunner) -> Result<bool, StoreError> {
         if counts.error.is_empty() {
             counts.error = count.error;
         }
+    }
+    if by_queue.values().any(|counts| counts.blocked > 0) {
+        streams::unblock_all(runner).await?;
     }
     let is_busy = by_queue.values().any(|counts| counts.running > 0);
     for queue in runner.queues() {
@@ -164,8 +169,8 @@ impl JobRunner {
 
     fn report_problems(&self, supervisor: &Supervisor) {
         let module = supervisor.module();
-        let mut dead_letters = None;
-        let mut late = None;
+        let mut dead = Vec::new();
+        let mut delays = Vec::new();
         for queue in self.queues_of(module) {
             let Some(backlog) = self.backlog(&queue) else { continue };
             let subject = match cron_name(&queue.name) {
@@ -173,15 +178,18 @@ impl JobRunner {
                 None => format!("jobs for `{}`", queue.name.trim_start_matches('/')),
             };
             if backlog.dead_letters > 0 {
-                dead_letters = Some(format!(
-                    "some {subject} were dead-lettered; run `outpost job list --state dead-letter` for details"
-                ));
+                dead.push(subject.clone());
             }
             if backlog.lag_ms > Some(MAX_LAG_MS) || backlog.waiting > self.policy.max_backlog / 2 {
                 let cause = self.cause_of_delay(&queue, &backlog);
-                late = Some(format!("{subject} are delayed (see `outpost delivery list`): {cause}"));
+                delays.push(format!("{subject} are delayed (see `outpost delivery list`): {cause}"));
             }
         }
+        let dead_letters = (!dead.is_empty()).then(|| {
+            let subjects = dead.join(" and ");
+            format!("some {subjects} were dead-lettered; run `outpost job list --state dead-letter` for details")
+        });
+        let late = (!delays.is_empty()).then(|| delays.join("; "));
         for (problem, text) in [(Problem::DeadLetters, dead_letters), (Problem::Backlog, late)] {
             match text {
                 Some(text) => supervisor.report_problem(problem, &ModuleName::node(), &text),

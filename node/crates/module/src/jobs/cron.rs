@@ -5,7 +5,7 @@
 
 use std::{error::Error as _, future::poll_fn, panic::AssertUnwindSafe, sync::Arc, task::Poll, time::Duration};
 
-use futures_util::{FutureExt as _, future::BoxFuture};
+use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use outpost_call::{
     context::{error_marks::is_committed, panics::panic_text},
     supervision::RunTimes,
@@ -18,6 +18,7 @@ use outpost_proto::{
 };
 use outpost_store::{
     engine::StoreError,
+    entry::EntryId,
     jobs::row::{JobPayload, NewJob},
 };
 use parking_lot::Mutex;
@@ -44,6 +45,9 @@ use crate::{
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How often an idle run is woken up to check that the node still holds its lease.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Makes one run of a cron job, given the attempt's identity.
+pub type CronWork = Box<dyn Fn(EntryId) -> BoxFuture<'static, Result<CallResult, BoxError>> + Send + Sync>;
 
 /// A handle for configuring a cron job, returned by [`Context::cron`].
 ///
@@ -113,6 +117,14 @@ impl Context {
     where
         F: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
+        let work = callable(work);
+        let run = move |_| work().map_ok(|()| delivered()).boxed();
+        self.cron_with_entry(name, cron, Box::new(run))
+    }
+
+    /// Like [`Context::cron`], but lets a run end its job in its own transaction.
+    #[doc(hidden)]
+    pub fn cron_with_entry(&self, name: &'static str, cron: Cron, work: CronWork) -> CronJob {
         assert!(self.ownership.add_job(name), "duplicate job name `{name}`; job names must be unique within a module");
         let settings = CronJob::default();
         // Only the shard that owns hash 0 runs the job.
@@ -125,7 +137,6 @@ impl Context {
         queue.has_cron_handler.get_or_init(|| ());
         queue.wake();
         self.tasks.supervisor().set_task_times(name, RunTimes { is_job: true, ..RunTimes::default() });
-        let work = callable(work);
         let executor = Arc::new(CronExecutor {
             engine: DeliveryEngine::of(self),
             runner,
@@ -133,7 +144,7 @@ impl Context {
             name,
             cron,
             settings: settings.clone(),
-            work: Box::new(move || work().boxed()),
+            work,
         });
         self.supervise(name, RestartPolicy::Always, move || Arc::clone(&executor).serve().map(Ok));
         settings
@@ -147,7 +158,7 @@ struct CronExecutor {
     name: &'static str,
     cron: Cron,
     settings: CronJob,
-    work: Box<dyn Fn() -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync>,
+    work: CronWork,
 }
 
 impl CronExecutor {
@@ -217,10 +228,11 @@ impl CronExecutor {
     }
 
     /// Runs the job's code for as long as the node holds the lease of the given term.
-    async fn run_leased(&self, term: u64) -> Result<(), ExecutionError> {
+    async fn run_leased(&self, entry: EntryId, term: u64) -> Result<CallResult, ExecutionError> {
         let context = &self.engine.context;
         let lease = context.tasks.gate().lease();
-        let mut run = AssertUnwindSafe(context.trace(self.name, async { (self.work)().await }).boxed()).catch_unwind();
+        let mut run =
+            AssertUnwindSafe(context.trace(self.name, async { (self.work)(entry).await }).boxed()).catch_unwind();
         // Check the lease before every poll, so that the run makes no progress once another host may have taken over.
         let mut leased = poll_fn(|cx| {
             if !lease.holds(term) {
@@ -279,7 +291,7 @@ impl JobExecutor for CronExecutor {
         DeliveryOverrides { timeout: *self.settings.timeout.lock(), grace, ..DeliveryOverrides::default() }
     }
 
-    async fn execute(&self, _: JobRequest<'_>) -> Result<CallResult, ExecutionError> {
+    async fn execute(&self, request: JobRequest<'_>) -> Result<CallResult, ExecutionError> {
         let tasks = &self.engine.context.tasks;
         // The run may change the module's state, so a move has to wait for it.
         let _pass = self.has_state().then(|| tasks.gate().part());
@@ -289,20 +301,24 @@ impl JobExecutor for CronExecutor {
         let Some(term) = tasks.gate().lease().valid_term() else {
             return Err(DeliveryError::Postponed("the node does not hold a lease".to_owned()).into());
         };
-        let result = self.run_leased(term).await;
+        let result = self.run_leased(request.entry.clone(), term).await;
         if let Err(ExecutionError { error: DeliveryError::Failed(error), .. }) = &result {
             tasks.supervisor().task_failed(self.name, error);
         }
-        result.map(|()| CallResult::Ended(Outcome::Done(Vec::new().into())))
+        result
     }
+}
+
+fn delivered() -> CallResult {
+    CallResult::Ended(Outcome::Done(Vec::new().into()))
 }
 
 /// Converts an error returned by a job into an attempt result.
 ///
 /// A [`Status`] wrapped in `commit_anyway` counts as a success, as it does for a method.
-fn classify_error(error: BoxError) -> Result<(), DeliveryError> {
+fn classify_error(error: BoxError) -> Result<CallResult, DeliveryError> {
     match error.downcast_ref::<Status>() {
-        Some(status) if is_committed(status) => Ok(()),
+        Some(status) if is_committed(status) => Ok(delivered()),
         Some(status) if status.source().is_none() => Err(failure(status)),
         _ => Err(DeliveryError::Failed(with_causes(&*error))),
     }

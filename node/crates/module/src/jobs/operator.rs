@@ -44,6 +44,11 @@ impl JobRunner {
         {
             row.history.error = cause;
         }
+        if row.state == JobState::Blocked
+            && let Some(first) = self.store.first_in_stream(&row.stream).await?.filter(|first| first != id)
+        {
+            row.history.error = format!("waiting for job {first:?}, which was committed earlier");
+        }
         Ok(Some(self.describe(row)))
     }
 

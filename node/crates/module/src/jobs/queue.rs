@@ -61,6 +61,7 @@ pub(super) struct QueueStats {
 #[derive(Debug, Clone, Default)]
 pub(super) struct QueueCounts {
     pub(super) scheduled: u64,
+    pub(super) blocked: u64,
     pub(super) ready: u64,
     pub(super) running: u64,
     pub(super) dead_letters: u64,
@@ -71,7 +72,7 @@ pub(super) struct QueueCounts {
 
 impl QueueCounts {
     pub(super) fn pending(&self) -> u64 {
-        self.scheduled + self.ready + self.running + self.dead_letters
+        self.scheduled + self.blocked + self.ready + self.running + self.dead_letters
     }
 }
 

@@ -123,6 +123,8 @@ pub struct JobRunner {
     pub(super) catch_up_turns: Semaphore,
     unsent: Mutex<JobNotice>,
     on_unsent: Notify,
+    pub(super) changed_streams: Mutex<IndexSet<Vec<u8>>>,
+    pub(super) on_changed_stream: Notify,
     pub(super) sweep_now: Notify,
     pub(super) count_now: Notify,
     /// Held during a census, so that an older one cannot overwrite the result of a newer one.
@@ -181,6 +183,8 @@ impl JobRunner {
             catch_up_turns: Semaphore::new(CATCH_UP_TURNS),
             unsent: Mutex::default(),
             on_unsent: Notify::new(),
+            changed_streams: Mutex::default(),
+            on_changed_stream: Notify::new(),
             sweep_now: Notify::new(),
             count_now: Notify::new(),
             counting: tokio::sync::Mutex::default(),
@@ -195,6 +199,11 @@ impl JobRunner {
     /// Returns `true` if the node enqueues or runs jobs.
     pub fn is_in_use(&self) -> bool {
         self.needed.is_cancelled()
+    }
+
+    /// Returns the random ID of the cluster's store.
+    pub fn store_id(&self) -> String {
+        self.states.borrow().store.id.clone()
     }
 
     /// Keeps the node from starting any more attempts at the jobs of methods.

@@ -46,6 +46,7 @@ pub struct MethodDefinition {
     pub is_idempotent: bool,
     pub is_internal: bool,
     pub is_retired: bool,
+    pub takes_tx: bool,
     pub request: RequestDefinition,
     pub refusal: fn() -> Option<TypeSchema>,
     pub subscription: Option<EventBinding>,

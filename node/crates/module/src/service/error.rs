@@ -63,7 +63,7 @@ impl<E> Error<E> {
         self.error.refusal()
     }
 
-    /// Commits the entity's changes although the method returns this error, for example to count a failed login.
+    /// Commits the changes of the entity or the `Tx` although the method returns this error, for example to count a failed login.
     #[must_use]
     pub fn commit_anyway(self) -> Self {
         Self { commits: true, ..self }
@@ -138,7 +138,7 @@ impl<E: fmt::Display> fmt::Display for Error<E> {
 
 /// Logs the cause of a failure, and returns a status without it.
 #[cold]
-pub(super) fn hide_cause(path: &str, status: Status) -> Status {
+pub fn hide_cause(path: &str, status: Status) -> Status {
     // The delivery engine logs and records the errors that it receives.
     if headers::is_rejection(&status) || CallContext::is_delivery() {
         return status;

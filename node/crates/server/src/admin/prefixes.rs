@@ -43,10 +43,7 @@ impl AdminService {
         }
         let mut modules = BTreeSet::new();
         for (module, declared) in state.declared() {
-            // A companion dispatcher has no entities of its own.
-            let is_companion =
-                self.node_info.modules.iter().any(|it| it.dispatcher.as_deref() == Some(module.as_str()));
-            if declared.uses_store && !is_companion && operator.may_change(module).is_ok() {
+            if declared.uses_store && operator.may_change(module).is_ok() {
                 modules.insert(module.clone());
             }
         }

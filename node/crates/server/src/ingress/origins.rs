@@ -4,11 +4,12 @@
 //! preflight and would still run, so the node rejects them itself. Like Go's `CrossOriginProtection`, this relies on
 //! headers that browsers add and does not affect other clients.
 //!
-//! The check is built in because a middleware would be easy to forget. It needs no CSRF tokens.
+//! The check is built in because a middleware would be easy to forget. It needs no CSRF tokens. A web module's
+//! own CORS policy takes precedence, so the node asks its router before it rejects a request.
 
-use http::{HeaderName, HeaderValue, Request, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, header};
 use outpost_proto::keys::metadata as keys;
-use tonic::Status;
+use tonic::{Status, body::Body};
 use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, CorsLayer, ExposeHeaders};
 
 /// The origins that are allowed to make cross-origin requests.
@@ -73,6 +74,35 @@ impl AllowedOrigins {
             .allow_headers(AllowHeaders::mirror_request())
             .expose_headers(ExposeHeaders::list(exposed.map(HeaderName::from_static)))
     }
+}
+
+/// Returns the CORS preflight that asks a router whether it accepts `request`, or `None` if that has no origin.
+pub(super) fn preflight(request: &Request<Body>) -> Option<Request<Body>> {
+    // Any site can make its origin opaque, by means of a sandboxed frame.
+    request.headers().get(header::ORIGIN).filter(|origin| *origin != "null")?;
+    let mut preflight = Request::builder()
+        .method(Method::OPTIONS)
+        .uri(request.uri())
+        .header(header::ACCESS_CONTROL_REQUEST_METHOD, request.method().as_str());
+    // The node's own policy may require the token.
+    for name in [header::HOST, header::ORIGIN, header::AUTHORIZATION] {
+        if let Some(value) = request.headers().get(&name) {
+            preflight = preflight.header(name, value);
+        }
+    }
+    preflight.body(Body::empty()).ok()
+}
+
+/// Returns `true` if the response to a [`preflight`] allows the request.
+///
+/// As in a browser, a request with cookies needs a response that names its origin and allows credentials.
+pub(super) fn is_allowed_by(request: &HeaderMap, preflight_response: &HeaderMap) -> bool {
+    let Some(allowed) = preflight_response.get(header::ACCESS_CONTROL_ALLOW_ORIGIN) else { return false };
+    let is_named = request.get(header::ORIGIN) == Some(allowed);
+    if !request.contains_key(header::COOKIE) {
+        return is_named || allowed == "*";
+    }
+    is_named && preflight_response.get(header::ACCESS_CONTROL_ALLOW_CREDENTIALS).is_some_and(|value| value == "true")
 }
 
 /// Returns the request's host, including the port if present.

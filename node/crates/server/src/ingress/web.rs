@@ -40,7 +40,7 @@ use tonic::{Status, body::Body};
 use super::{
     calls::{CallPeer, CallRouter},
     intake::{BodyFormat, Pace},
-    origins::{AllowedOrigins, authority},
+    origins::{self, AllowedOrigins, authority},
 };
 use normalize::Upgrade;
 use sockets::{SocketPermit, SocketTracker};
@@ -117,8 +117,14 @@ impl WebIngress {
         normalize::normalize(&mut head, upgrade.is_some());
         let verb = head.method.clone();
         let mut request = Request::from_parts(head, body);
-        if !site.mount.allows_cross_origin {
-            self.origins.check_page(&request, upgrade.is_some())?;
+        if !site.mount.allows_cross_origin
+            && let Err(rejection) = self.origins.check_page(&request, upgrade.is_some())
+        {
+            let Some(preflight) = origins::preflight(&request) else { return Err(rejection) };
+            let response = Box::pin(self.call(site, preflight, None, remote, web_client.clone())).await;
+            if !response.is_ok_and(|response| origins::is_allowed_by(request.headers(), response.headers())) {
+                return Err(rejection);
+            }
         }
         if upgrade.is_none()
             && let Some(response) = self.try_fast_path(site, &mut request, remote, &web_client.peer).await?

@@ -14,7 +14,7 @@ use crate::engine::{Columns, StoreValue};
 macro_rules! job_columns {
     () => {
         "id, nonce, priority, created_ms, due_ms, deadline_ms, queue, key, sender, sender_key, receiver_key, reply_to, \
-         payload, number, state, mark, claim, node, since_ms, history, attempts, outcome"
+         payload, number, state, mark, claim, node, since_ms, history, attempts, outcome, stream"
     };
 }
 pub(crate) use job_columns;
@@ -118,7 +118,7 @@ pub enum JobMark {
     None = 0,
     /// The job was cancelled. This also sets its deadline to the distant past, where a sweep finds it.
     Cancelled = 1,
-    /// A durable entity has committed the job's change, along with its outcome (INV-13, INV-26).
+    /// A durable entity or a SQL transaction has committed the job's change, along with its outcome (INV-13, INV-30).
     Applied = 2,
 }
 
@@ -151,6 +151,8 @@ pub struct JobRow {
     pub log: AttemptLog,
     /// The encoded reply, if the job has one and is marked as applied.
     pub outcome: Vec<u8>,
+    /// The [stream](super::streams) that the job belongs to. Empty if the job is unordered.
+    pub stream: Vec<u8>,
 }
 
 impl JobRow {
@@ -181,6 +183,7 @@ impl JobRow {
             history: Attempts::decode(&*row.bytes()).unwrap_or_default(),
             log: AttemptLog::decode(&*row.bytes()).unwrap_or_default(),
             outcome: row.bytes(),
+            stream: row.bytes(),
         }
     }
 
@@ -200,6 +203,7 @@ impl JobRow {
             history: self.history.clone(),
             log: self.log.clone(),
             reply: None,
+            stream: self.stream.clone(),
         }
     }
 }
@@ -228,4 +232,6 @@ pub struct JobUpdate {
     pub log: AttemptLog,
     /// The job that delivers the reply, which is enqueued if and only if the update applies (INV-25).
     pub reply: Option<NewJob>,
+    /// The stream whose next job may start once this one has finished.
+    pub stream: Vec<u8>,
 }

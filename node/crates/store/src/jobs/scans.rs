@@ -115,6 +115,7 @@ macro_rules! by_state {
         match $state {
             JobState::Ready => read!("ready", $ready_order),
             JobState::Scheduled => read!("scheduled", $other_order),
+            JobState::Blocked => read!("blocked", $other_order),
             JobState::Running => read!("running", $other_order),
             _ => read!("dead-letter", $other_order),
         }
@@ -130,7 +131,8 @@ impl NodeStore {
                  THEN 9223372036854775807 ELSE since_ms \
              END), max(error) FROM outpost_jobs WHERE state = 'ready' GROUP BY queue, state \
              UNION ALL SELECT queue, state, count(*), min(due_ms), min(since_ms), max(error) FROM outpost_jobs \
-             WHERE state = 'scheduled' OR state = 'running' OR state = 'dead-letter' GROUP BY state, queue";
+             WHERE state = 'scheduled' OR state = 'running' OR state = 'dead-letter' OR state = 'blocked' \
+             GROUP BY state, queue";
         let [rows] = self.transact(SqlTransaction::default().read(COUNT, Vec::new())).await?;
         let counts = rows.into_iter().map(|mut row| StateCount {
             queue: row.text(),

@@ -1,6 +1,6 @@
 //! Enqueues, reads and changes jobs by their IDs.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use indexmap::{IndexMap, IndexSet};
 use outpost_proto::id::Timestamp;
@@ -93,9 +93,11 @@ impl NodeStore {
     }
 
     /// Submits an update. Returns `false` if it didn't apply, or if only an earlier try with an unknown outcome did.
-    pub async fn update_job(&self, update: Arc<JobUpdate>) -> Result<bool, StoreError> {
+    ///
+    /// The update waits for up to `linger` to share a commit with others.
+    pub async fn update_job(&self, update: Arc<JobUpdate>, linger: Duration) -> Result<bool, StoreError> {
         let bytes = update.reply.as_ref().map_or(0, NewJob::size);
-        self.job_updates.submit(update, bytes).await
+        self.job_updates.submit_with_linger(linger, update, bytes).await
     }
 
     /// Marks unfinished jobs as cancelled, and returns the number of those that had no mark yet.

@@ -114,7 +114,7 @@ CREATE INDEX outpost_outbox_failed ON outpost_outbox (module, hash) WHERE due_ms
 -- another job entered its state, and `since_ms` is the time from which the job counts as overdue. `claim` is a random
 -- number that identifies the latest attempt. `mark` is 1 once the job has been cancelled, and 2 once a durable entity
 -- has committed it along with the `outcome`. `deadline_ms` and `expires_ms` are 0 if they don't apply, and only a finished
--- job expires.
+-- job expires. Jobs that share a nonempty `stream` run one at a time, in the order of their numbers.
 CREATE TABLE outpost_jobs (
     id text COLLATE "C" PRIMARY KEY,
     number bigint GENERATED ALWAYS AS IDENTITY,
@@ -141,6 +141,7 @@ CREATE TABLE outpost_jobs (
     history bytea NOT NULL DEFAULT '',
     attempts bytea NOT NULL DEFAULT '',
     outcome bytea NOT NULL DEFAULT '',
+    stream bytea NOT NULL DEFAULT '',
     payload bytea NOT NULL
 ) WITH (
     autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 20000, autovacuum_vacuum_cost_limit = 2000,
@@ -149,10 +150,11 @@ CREATE TABLE outpost_jobs (
 -- Each job is in exactly one of the first three indexes.
 CREATE INDEX outpost_jobs_ready ON outpost_jobs (queue, key, priority DESC, number) WHERE state = 'ready';
 CREATE INDEX outpost_jobs_waiting ON outpost_jobs (state, queue, due_ms)
-    WHERE state = 'scheduled' OR state = 'running' OR state = 'dead-letter';
+    WHERE state = 'scheduled' OR state = 'running' OR state = 'dead-letter' OR state = 'blocked';
 CREATE INDEX outpost_jobs_finished ON outpost_jobs (expires_ms) WHERE expires_ms > 0;
 CREATE INDEX outpost_jobs_deadlines ON outpost_jobs (deadline_ms) WHERE deadline_ms > 0;
 CREATE INDEX outpost_jobs_holds ON outpost_jobs (queue, key) WHERE holds_key = 1;
+CREATE INDEX outpost_jobs_streams ON outpost_jobs (stream, number) WHERE length(stream) > 0 AND expires_ms = 0;
 CREATE INDEX outpost_jobs_senders ON outpost_jobs (sender, sender_key) WHERE length(sender_key) > 0 AND expires_ms = 0;
 
 -- One row per queue that has limits. Every claim replaces `version`, so that only one of two concurrent claims
@@ -172,8 +174,15 @@ CREATE TABLE outpost_queue_keys (
     PRIMARY KEY (name, key)
 ) WITH (fillfactor = 80, vacuum_truncate = off);
 
--- Sequence numbers for events published by modules that manage their own tables.
-CREATE SEQUENCE outpost_outbox_numbers;
+-- The checked queries of each process as a JSON array, which the migrations of the next release must not break.
+CREATE TABLE outpost_checked_queries (
+    node text COLLATE "C" NOT NULL,
+    generation bigint NOT NULL,
+    version text NOT NULL,
+    queries text NOT NULL,
+    recorded_at timestamptz NOT NULL DEFAULT now(),
+    PRIMARY KEY (node, generation)
+);
 
 -- Every activation takes a new block of outbox sequence numbers, so it doesn't have to search for the highest in use.
 CREATE TABLE outpost_activations (last_block bigint NOT NULL);
@@ -702,6 +711,124 @@ BEGIN
         END LOOP;
     END IF;
 END
+$$;
+
+-- Stores the messages of a transaction that belongs to the application. See `Messages` for the form of the argument.
+--
+-- A stream's lock is held until the commit, so its jobs are numbered in commit order. They start out blocked, because
+-- the transaction's snapshot may be too old to show whether they are first.
+CREATE FUNCTION outpost_send(_messages jsonb) RETURNS void LANGUAGE plpgsql
+SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
+AS $$
+DECLARE
+    _row record;
+BEGIN
+    IF _messages ? 'store' THEN
+        IF NOT EXISTS (SELECT FROM outpost_store WHERE id = _messages ->> 'store') THEN
+            RAISE 'database "%" holds the store of another Outpost cluster; messages must be committed in the database of `store.url`',
+                current_database();
+        END IF;
+    END IF;
+
+    IF _messages ? 'locks' THEN
+        -- The first key is the ASCII encoding of `outs`.
+        PERFORM pg_advisory_xact_lock(1869968499, slot::integer) FROM jsonb_array_elements_text(_messages -> 'locks') AS slot;
+    END IF;
+
+    -- A unique job is dropped if its twin has yet to start. The lock keeps the twin from starting before this
+    -- transaction's changes are visible. At a higher isolation level, locking it could abort the transaction.
+    INSERT INTO outpost_jobs (
+        id, nonce, priority, created_ms, due_ms, since_ms, deadline_ms, state, queue, key, sender, sender_key,
+        receiver_key, reply_to, payload, stream
+    )
+    SELECT id, nonce, priority, created_ms, due_ms, due_ms, deadline_ms, state, queue, decode(key, 'base64'), sender, '',
+        decode(receiver_key, 'base64'), '', decode(payload, 'base64'), decode(stream, 'base64')
+    FROM jsonb_to_recordset(_messages -> 'jobs') AS job(
+        id text, nonce bigint, priority bigint, created_ms bigint, due_ms bigint, deadline_ms bigint, state text,
+        queue text, key text, sender text, receiver_key text, payload text, stream text, is_unique boolean
+    )
+    WHERE CASE WHEN is_unique AND current_setting('transaction_isolation') = 'read committed' THEN NOT EXISTS (
+        SELECT FROM outpost_jobs AS twin
+        WHERE twin.stream = decode(job.stream, 'base64') AND length(twin.stream) > 0 AND twin.expires_ms = 0
+            AND twin.claim = 0 AND twin.mark = 0 AND twin.deadline_ms = 0
+        FOR SHARE SKIP LOCKED
+    ) ELSE true END;
+
+    IF _messages ? 'cancelled' THEN
+        FOR _row IN SELECT * FROM jsonb_to_recordset(_messages -> 'cancelled') AS job(id text, sender text) ORDER BY id LOOP
+            UPDATE outpost_jobs SET mark = 1, deadline_ms = 1
+            WHERE id = _row.id AND sender = _row.sender AND mark = 0 AND expires_ms = 0;
+        END LOOP;
+    END IF;
+END
+$$;
+
+-- Marks a job as applied by the application's transaction, and raises an error if the attempt has been replaced or the
+-- job has ended. The claim tells the occurrences of a cron job apart.
+CREATE FUNCTION outpost_end_job(_id text, _claim bigint, _outcome bytea) RETURNS void LANGUAGE plpgsql
+SET enable_seqscan = off
+AS $$
+BEGIN
+    UPDATE outpost_jobs SET mark = 2, outcome = _outcome
+    WHERE id = _id AND claim = _claim AND state || '' = 'running' AND mark = 0;
+    IF NOT FOUND THEN
+        RAISE 'this attempt at job % is obsolete', _id USING ERRCODE = 'OP002';
+    END IF;
+END
+$$;
+
+-- Like `outpost_end_job`, but for an outbox entry. It is deleted if `_reply` is NULL, or else becomes that reply.
+CREATE FUNCTION outpost_end_entry(
+    _module text, _hash bigint, _receiver text, _stream bytea, _number bigint, _nonce bigint,
+    _reply_method text, _reply bytea, _now_ms bigint
+) RETURNS void LANGUAGE plpgsql
+SET enable_seqscan = off
+AS $$
+BEGIN
+    IF _reply IS NULL THEN
+        DELETE FROM outpost_outbox
+        WHERE module = _module AND hash = _hash AND receiver = _receiver AND stream = _stream AND number = _number
+            AND nonce = _nonce;
+    ELSE
+        UPDATE outpost_outbox SET
+            receiver = '~replies', nonce = ~nonce, method = _reply_method, request = request || _reply,
+            at_ms = _now_ms, attempts = '', due_ms = 0
+        WHERE module = _module AND hash = _hash AND receiver = _receiver AND stream = _stream AND number = _number
+            AND nonce = _nonce;
+    END IF;
+    IF NOT FOUND THEN
+        RAISE 'this attempt at a call from module % is obsolete', _module USING ERRCODE = 'OP002';
+    END IF;
+END
+$$;
+
+-- The row security policy of a table that belongs to a module, in development. It claims to be immutable so that the
+-- planner evaluates it, even if a statement touches no rows. Such plans are never reused for another role.
+CREATE FUNCTION outpost_check_module(_owner text, _table text) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $$
+DECLARE
+    _module text := substring(current_user::text FROM '^outpost[.].*[.]([^.]*)$');
+BEGIN
+    IF _module <> _owner THEN
+        RAISE 'module `%` cannot use table `%`, which belongs to module `%`; call a method of `%`, or read a view that it publishes',
+            _module, _table, _owner, _owner USING ERRCODE = 'insufficient_privilege';
+    END IF;
+    RETURN true;
+END
+$$;
+
+-- Returns an entity's key as text, or in the hex format of `bytea` unless it is UTF-8 without NUL (RFC 3629, section 4).
+CREATE FUNCTION outpost_key_text(_key bytea) RETURNS text LANGUAGE sql STABLE PARALLEL SAFE AS $$
+    SELECT CASE
+        WHEN strpos(encode(_key, 'escape'), chr(92)) = 0 THEN encode(_key, 'escape')
+        WHEN encode(_key, 'hex') ~ ('^(0[^0]|[1-7].|(c[^01]|d.|e0[ab].|ed[89].|e[^0d][89ab].'
+            || '|(f0[9ab]|f[1-3][89ab]|f48).[89ab].)[89ab].)*$') THEN convert_from(_key, 'UTF8')
+        ELSE chr(92) || 'x' || encode(_key, 'hex')
+    END
+$$;
+
+-- Returns an entity's state as `jsonb`, which cannot hold NUL. Escaped backslashes are set aside first.
+CREATE FUNCTION outpost_state_json(_state text) RETURNS jsonb LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
+    SELECT replace(replace(_state, E'\\\\', E'\\u005c'), E'\\u0000', E'\\ufffd')::jsonb
 $$;
 
 -- With its default compression method, PostgreSQL spends most of a large commit on compressing the state. Not every

@@ -110,11 +110,12 @@ CREATE TABLE outpost_jobs (
     history BLOB NOT NULL DEFAULT x'',
     attempts BLOB NOT NULL DEFAULT x'',
     outcome BLOB NOT NULL DEFAULT x'',
+    stream BLOB NOT NULL DEFAULT x'',
     payload BLOB NOT NULL
 ) STRICT;
 CREATE INDEX outpost_jobs_ready ON outpost_jobs (queue, key, priority DESC, number) WHERE state = 'ready';
 CREATE INDEX outpost_jobs_waiting ON outpost_jobs (state, queue, due_ms)
-    WHERE state = 'scheduled' OR state = 'running' OR state = 'dead-letter';
+    WHERE state = 'scheduled' OR state = 'running' OR state = 'dead-letter' OR state = 'blocked';
 CREATE INDEX outpost_jobs_finished ON outpost_jobs (expires_ms) WHERE expires_ms > 0;
 CREATE INDEX outpost_jobs_deadlines ON outpost_jobs (deadline_ms) WHERE deadline_ms > 0;
 CREATE INDEX outpost_jobs_holds ON outpost_jobs (queue, key) WHERE holds_key = 1;

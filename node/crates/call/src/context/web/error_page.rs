@@ -127,7 +127,9 @@ fn is_safe_to_expose(status: &Status) -> bool {
 }
 
 fn log(status: &Status, http: StatusCode) {
-    let may_warn = THROTTLES[status.code() as usize].lock().may_log();
+    // Each of the application's own errors may be a different one.
+    let is_own = status.code() == Code::Internal && !headers::is_framework_error(status.metadata().as_ref());
+    let may_warn = is_own || THROTTLES[status.code() as usize].lock().may_log();
     if may_warn {
         tracing::warn!(status = http.as_u16(), error = status.message(), "web request failed");
     } else {

@@ -58,9 +58,7 @@ impl Dispatcher {
     /// Returns `true` if a call may have expired, and work that was due at `due` has not been started yet.
     pub(super) fn needs_deadline_search(&self, due: ShardTime) -> bool {
         let earliest = self.deadlines.bounds.lock().earliest();
-        !self.routes.has_own_tables()
-            && earliest.is_some_and(|deadline| deadline <= self.engine.now())
-            && self.lanes.lock().is_behind(due)
+        earliest.is_some_and(|deadline| deadline <= self.engine.now()) && self.lanes.lock().is_behind(due)
     }
 
     /// Resets the bounds and returns `true` if the outbox is empty.

@@ -72,14 +72,6 @@ impl Lanes {
         }
     }
 
-    /// Creates lanes for entries that the module writes in its own database transactions.
-    ///
-    /// These entries are numbered by the database and only become visible once committed, so they are always read from
-    /// the store.
-    pub(super) fn for_own_tables(concurrency: usize) -> Self {
-        Self { next_number: i64::MAX, ..Self::new(concurrency, 0) }
-    }
-
     pub(super) fn concurrency(&self) -> usize {
         self.concurrency
     }

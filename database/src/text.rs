@@ -1,0 +1,40 @@
+//! Quotes SQL, runs it without preparing it, and describes its errors.
+
+use sqlx::{
+    AssertSqlSafe, PgConnection,
+    postgres::{PgDatabaseError, PgRow},
+};
+
+/// Quotes the name of a table, a schema or a role.
+pub fn identifier(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// Quotes text, in a form that doesn't depend on `standard_conforming_strings`.
+pub fn literal(text: &str) -> String {
+    format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
+}
+
+/// Runs statements in one round trip, and returns their rows. This leaves nothing behind in a pooler's session.
+pub async fn run(connection: &mut PgConnection, statements: &str) -> Result<Vec<PgRow>, sqlx::Error> {
+    sqlx::raw_sql(AssertSqlSafe(statements)).fetch_all(connection).await
+}
+
+/// Returns the SQLSTATE of an error that the server has reported.
+pub fn code(error: &sqlx::Error) -> Option<&str> {
+    Some(server_error(error)?.code())
+}
+
+/// Returns an error's message, with the server's detail and hint.
+pub fn describe(error: &sqlx::Error) -> String {
+    let Some(error) = server_error(error) else { return error.to_string() };
+    let mut text = error.message().to_owned();
+    for more in [error.detail(), error.hint()].into_iter().flatten() {
+        text += &format!(" ({})", more.trim_end_matches('.').replace('\n', "; "));
+    }
+    text
+}
+
+pub fn server_error(error: &sqlx::Error) -> Option<&PgDatabaseError> {
+    error.as_database_error()?.try_downcast_ref()
+}

@@ -1,0 +1,28 @@
+//! `outpost::migrate!`, which embeds sqlx's migrations along with the crate's checked queries.
+
+use std::{env, fs, path::PathBuf};
+
+use proc_macro2::TokenStream;
+use quote::quote;
+
+pub(crate) fn expand(directory: &TokenStream) -> TokenStream {
+    let files = query_files();
+    quote! { ::outpost::sql::Migrations::new(::sqlx::migrate!(#directory), &[#(::core::include_str!(#files)),*]) }
+}
+
+/// Returns the paths of the files that `cargo sqlx prepare` has written for the crate or for its workspace.
+fn query_files() -> Vec<String> {
+    let manifest_dir = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
+    let Some(entries) = manifest_dir.ancestors().find_map(|dir| fs::read_dir(dir.join(".sqlx")).ok()) else {
+        return Vec::new();
+    };
+    let mut files = Vec::new();
+    for entry in entries.flatten() {
+        let name = entry.file_name();
+        if name.to_str().is_some_and(|name| name.starts_with("query-") && name.ends_with(".json")) {
+            files.extend(entry.path().to_str().map(str::to_owned));
+        }
+    }
+    files.sort();
+    files
+}

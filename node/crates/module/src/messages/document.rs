@@ -1,0 +1,102 @@
+//! The JSON document that `outpost_send` takes. This module performs no I/O.
+
+use std::collections::BTreeSet;
+
+use data_encoding::BASE64;
+use outpost_proto::delivery::JobState;
+use outpost_store::jobs::{
+    row::NewJob,
+    streams::{self, StreamId},
+};
+use serde::Serialize;
+
+/// The place of a job among the others.
+#[derive(Debug, Clone, Copy)]
+pub enum JobOrder {
+    Unordered,
+    /// The job runs after the earlier ones in its stream.
+    Ordered(StreamId),
+    /// The stream consists of identical jobs, so this one is only needed if all of them have started.
+    Unique(StreamId),
+}
+
+impl JobOrder {
+    pub(super) fn stream(&self) -> Option<&StreamId> {
+        match self {
+            Self::Unordered => None,
+            Self::Ordered(stream) | Self::Unique(stream) => Some(stream),
+        }
+    }
+}
+
+pub(super) struct SentJob {
+    pub(super) job: NewJob,
+    pub(super) order: JobOrder,
+}
+
+#[derive(Serialize)]
+pub(super) struct CancelledJob {
+    pub(super) id: String,
+    pub(super) sender: String,
+}
+
+#[derive(Serialize)]
+struct MessageDocument<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    store: Option<String>,
+    /// The locks of the streams, in an order that prevents deadlocks.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    locks: BTreeSet<u16>,
+    jobs: Vec<JobRecord<'a>>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    cancelled: &'a [CancelledJob],
+}
+
+/// A job's columns. Those of type `bytea` are in Base64.
+#[derive(Serialize)]
+struct JobRecord<'a> {
+    id: &'a str,
+    nonce: i64,
+    priority: i32,
+    created_ms: u64,
+    due_ms: u64,
+    deadline_ms: u64,
+    state: &'static str,
+    queue: &'a str,
+    key: String,
+    sender: &'a str,
+    receiver_key: String,
+    payload: String,
+    stream: String,
+    is_unique: bool,
+}
+
+impl SentJob {
+    fn record(&self) -> JobRecord<'_> {
+        const LATEST_MS: u64 = i64::MAX as u64;
+        let Self { job, order } = self;
+        let state = if order.stream().is_some() { JobState::Blocked } else { job.initial_state() };
+        JobRecord {
+            id: &job.id,
+            nonce: job.nonce,
+            priority: job.priority,
+            created_ms: job.created_at.0,
+            due_ms: job.due_at.0.min(LATEST_MS),
+            deadline_ms: job.deadline.unwrap_or_default().0.min(LATEST_MS),
+            state: state.as_str(),
+            queue: &job.queue,
+            key: BASE64.encode(&job.key),
+            sender: &job.sender,
+            receiver_key: BASE64.encode(&job.receiver_key),
+            payload: BASE64.encode(&job.encoded_payload()),
+            stream: order.stream().map(|stream| BASE64.encode(stream)).unwrap_or_default(),
+            is_unique: matches!(order, JobOrder::Unique(_)),
+        }
+    }
+}
+
+pub(super) fn encode(store: Option<String>, jobs: &[SentJob], cancelled: &[CancelledJob]) -> String {
+    let locks = jobs.iter().filter_map(|job| job.order.stream()).map(streams::lock_of).collect();
+    let document = MessageDocument { store, locks, jobs: jobs.iter().map(SentJob::record).collect(), cancelled };
+    serde_json::to_string(&document).expect("the document consists of strings and numbers")
+}

@@ -1,0 +1,221 @@
+//! Sets up the application's database when a node starts, and watches it afterwards.
+
+use std::{collections::BTreeMap, mem, sync::Arc, time::Duration};
+
+use outpost_call::supervision::{Problem, Supervisor};
+use outpost_core::config::Settings;
+use outpost_database::{
+    migrate::{CheckedQuery, MigrationError, MigrationRun, MigrationSet},
+    text::{code, run},
+};
+use outpost_postgres::PrimaryFollower;
+use outpost_proto::id::{Incarnation, ModuleName};
+use outpost_store::{database::StoreDatabase, schema::qualify};
+use sqlx::{ConnectOptions as _, Connection as _, PgConnection, PgPool, Row as _};
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    Db, Migrations, SqlModule,
+    error::DatabaseError,
+    pool::{self, PoolTarget},
+    releases, schemas,
+    tx::TxEnvironment,
+};
+
+/// Interval at which the pool is pointed at the primary. This involves the database only if that has changed.
+const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval between health checks, which are skipped while the pool has an idle connection.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// What a program declares about its database.
+#[derive(Debug, Default)]
+pub struct SqlProgram<'a> {
+    pub version: &'a str,
+    /// The application's own pool, if it has one.
+    pub pool: Option<&'a PgPool>,
+    pub migrations: Option<&'a Migrations>,
+    pub modules: Vec<SqlModule<'a>>,
+}
+
+impl SqlProgram<'_> {
+    /// Returns all migrations, each with the schema that they belong to.
+    fn all_migrations(&self) -> Vec<(&Migrations, Option<&str>)> {
+        let mut all = Vec::from_iter(self.migrations.map(|migrations| (migrations, None)));
+        for schema in self.modules.iter().filter_map(|module| module.schema) {
+            all.push((&schema.migrations, Some(schema.name.as_str())));
+        }
+        all
+    }
+}
+
+/// A node's connections to the application's database.
+#[derive(Debug)]
+pub struct NodeDatabase {
+    db: Db,
+    follower: PrimaryFollower,
+    /// `None` if the pool is the application's own.
+    target: Option<PoolTarget>,
+    /// The role and the pool of each module, if schemas are enforced.
+    isolated: BTreeMap<String, (String, Db)>,
+}
+
+impl NodeDatabase {
+    /// Opens the pool. This must run on the runtime that is to drive its connections.
+    pub async fn connect(
+        program: &SqlProgram<'_>,
+        follower: PrimaryFollower,
+        settings: &Settings,
+    ) -> Result<Self, DatabaseError> {
+        let (target, pool) = match program.pool {
+            Some(pool) => (None, pool.clone()),
+            None => {
+                let (target, pool) = PoolTarget::open(follower.clone(), settings.sql.max_connections).await?;
+                (Some(target), pool)
+            }
+        };
+        if let Some(problem) = pool::diagnose(&pool).await {
+            return Err(DatabaseError::Connect(problem));
+        }
+        let environment = TxEnvironment::new(settings.store.schema.clone(), Some(follower.clone()));
+        Ok(Self { db: Db::new(pool, Arc::new(environment)), follower, target, isolated: BTreeMap::new() })
+    }
+
+    /// Applies the pending migrations, and protects this process's queries from those of the next release.
+    pub async fn prepare(
+        &mut self,
+        program: &SqlProgram<'_>,
+        store: &StoreDatabase,
+        me: &Incarnation,
+        settings: &Settings,
+    ) -> Result<(), DatabaseError> {
+        let schema = &settings.store.schema;
+        let mut connection = self.db.connect_options().connect().await?;
+        if self.target.is_none() {
+            self.check_is_store(&mut connection, store, settings).await?;
+        }
+        let running = releases::running_queries(&mut connection, schema).await?;
+        let _ = connection.close().await;
+        self.migrate(program, &running, settings).await?;
+
+        let mut connection = self.db.connect_options().connect().await?;
+        let queries = program.all_migrations().iter().flat_map(|(migrations, _)| migrations.queries()).collect();
+        releases::record(&mut connection, schema, me, program.version, &queries).await?;
+        if settings.sql.enforce_schemas {
+            for (module, role) in schemas::enforce(&mut connection, schema, &program.modules).await? {
+                let options = schemas::with_role(&self.db.connect_options(), &role);
+                let db = self.db.with_pool(self.db.options().clone().connect_lazy_with(options));
+                self.isolated.insert(module, (role, db));
+            }
+        }
+        let _ = connection.close().await;
+        Ok(())
+    }
+
+    async fn check_is_store(
+        &self,
+        connection: &mut PgConnection,
+        store: &StoreDatabase,
+        settings: &Settings,
+    ) -> Result<(), DatabaseError> {
+        /// The SQLSTATEs `invalid_schema_name` and `undefined_function`.
+        const NO_STORE: [&str; 2] = ["3F000", "42883"];
+        let instance = match run(connection, &qualify("SELECT outpost_instance()", &settings.store.schema)).await {
+            Ok(rows) => rows[0].try_get(0)?,
+            Err(error) if code(&error).is_some_and(|code| NO_STORE.contains(&code)) => String::new(),
+            Err(error) => return Err(error.into()),
+        };
+        if instance == store.engine.identity().await?.instance {
+            return Ok(());
+        }
+        Err(DatabaseError::OtherDatabase { pool: pool::display(&self.db), store: store.display_url.clone() })
+    }
+
+    async fn migrate(
+        &self,
+        program: &SqlProgram<'_>,
+        running: &[CheckedQuery],
+        settings: &Settings,
+    ) -> Result<(), DatabaseError> {
+        let options = self.db.connect_options();
+        let all = program.all_migrations();
+        let sets: Vec<_> = all.iter().map(|&(it, schema)| MigrationSet { migrator: &it.migrator, schema }).collect();
+        let mut migrations = MigrationRun {
+            options: &options,
+            sets: &sets,
+            running,
+            allowed_to_break: &settings.sql.allow_breaking_migration,
+            lock_wait: settings.node.start_timeout.get(),
+        };
+        let mut result = migrations.run().await;
+        // After all nodes have crashed, nobody is left to remove them.
+        if matches!(result, Err(MigrationError::Breaking { .. }))
+            && !releases::is_any_alive(&mut options.connect().await?, &settings.store.schema).await?
+        {
+            migrations.running = &[];
+            result = migrations.run().await;
+        }
+        Ok(result.map(drop)?)
+    }
+
+    /// Returns the pool for code that belongs to no module.
+    pub fn db(&self) -> Db {
+        self.db.clone()
+    }
+
+    pub fn db_of(&self, module: &str) -> Db {
+        self.isolated.get(module).map_or(&self.db, |(_, db)| db).clone()
+    }
+
+    /// Follows the primary, and reports the problems of each module's pool to its supervisor. Never returns.
+    pub async fn watch(mut self, supervisors: Vec<Arc<Supervisor>>) {
+        let target = self.target.take();
+        tokio::join!(self.follow(target), self.check_health(&supervisors));
+    }
+
+    async fn follow(&self, target: Option<PoolTarget>) {
+        let Some(mut target) = target else { return };
+        let mut promotion = Box::pin(self.follower.promotion());
+        let mut has_failed_over = false;
+        loop {
+            let is_promoted = timeout(UPDATE_INTERVAL, &mut promotion).await.is_ok();
+            if is_promoted {
+                promotion = Box::pin(self.follower.promotion());
+                has_failed_over = true;
+            }
+            let update = target.update(is_promoted, |options| {
+                for (role, db) in self.isolated.values() {
+                    db.pools().set_connect_options(schemas::with_role(&options, role));
+                }
+                self.db.pools().set_connect_options(options);
+            });
+            // The store reports that it cannot find the primary.
+            if update.await.is_ok() && mem::take(&mut has_failed_over) {
+                for (_, db) in self.isolated.values() {
+                    db.pools().replace();
+                }
+                self.db.pools().replace();
+            }
+        }
+    }
+
+    async fn check_health(&self, supervisors: &[Arc<Supervisor>]) {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let shared = if self.isolated.is_empty() { problem_of(&self.db).await } else { None };
+            for supervisor in supervisors {
+                let problem = match self.isolated.get(supervisor.module().as_str()) {
+                    Some((_, db)) => problem_of(db).await,
+                    None => shared.clone(),
+                };
+                match problem {
+                    Some(text) => supervisor.report_problem(Problem::Pool, &ModuleName::node(), &text),
+                    None => supervisor.resolve_problem(Problem::Pool, &ModuleName::node()),
+                }
+            }
+        }
+    }
+}
+
+async fn problem_of(pool: &PgPool) -> Option<String> {
+    if pool.num_idle() > 0 { None } else { pool::diagnose(pool).await }
+}

@@ -1,0 +1,93 @@
+//! The transaction of one attempt at a job, an event, a one-way call or a cron run.
+//!
+//! **Invariant (INV-30):** its last statement ends the delivery, and fails if that has already ended. Of any number of
+//! attempts, at most one commits.
+
+use std::time::Duration;
+
+use data_encoding::HEXLOWER;
+use outpost_call::context::{deadline, error::CallError};
+use outpost_core::machine::clock;
+use outpost_database::text::{code, literal};
+use outpost_store::entry::{EntryId, EntryUpdate, OutboxReport};
+use sqlx::AssertSqlSafe;
+use tokio::time::{Instant, timeout_at};
+
+use crate::{Db, Tx, permits::DeliveryPermit};
+
+/// The SQLSTATE that the store's functions raise if the delivery has ended.
+const OBSOLETE: &str = "OP002";
+/// How long an attempt without a deadline waits for a connection.
+const DEFAULT_WAIT: Duration = Duration::from_secs(15);
+
+pub(crate) struct DeliveryTx {
+    pub(crate) tx: Tx,
+    entry: EntryId,
+    _permit: DeliveryPermit,
+}
+
+impl DeliveryTx {
+    /// Waits for a connection for up to a quarter of the attempt's time. An error doesn't count as a failed attempt.
+    pub(crate) async fn begin(db: &Db, entry: EntryId) -> Result<Self, CallError> {
+        let remaining = deadline::remaining();
+        let wait_until = Instant::now() + remaining.map_or(DEFAULT_WAIT, |remaining| remaining / 4);
+        let Ok(Ok(permit)) = timeout_at(wait_until, db.pools().delivery_permits().acquire(&entry.method)).await else {
+            return Err(CallError::NoTransaction("other jobs are using their half of `sql.max_connections`"));
+        };
+        let mut statement = "BEGIN".to_owned();
+        // If this node freezes, its row locks must not hold up the next attempt.
+        if let Some(remaining) = remaining {
+            let limit_ms = (remaining.as_millis() + 1000).min(i32::MAX as u128);
+            statement += &format!("; SET LOCAL idle_in_transaction_session_timeout = {limit_ms}");
+        }
+        match timeout_at(wait_until, db.begin_with(AssertSqlSafe(statement))).await {
+            Ok(Ok(tx)) => Ok(Self { tx, entry, _permit: permit }),
+            Ok(Err(error)) => Err(no_transaction(&error)),
+            Err(_) => Err(no_transaction(&sqlx::Error::PoolTimedOut)),
+        }
+    }
+
+    pub(crate) fn entry(&self) -> &EntryId {
+        &self.entry
+    }
+
+    /// Commits along with the end of the delivery. Returns `false`, and rolls back, if the attempt is obsolete.
+    pub(crate) async fn commit(self, update: EntryUpdate) -> Result<bool, sqlx::Error> {
+        let schema = self.tx.schema();
+        let report = OutboxReport { id: self.entry, update };
+        let reply = report.reply_suffix().as_deref().map(bytes_literal);
+        let EntryId { job, claim, module, hash, receiver, stream, number, nonce, reply_to, .. } = &report.id;
+        let end = if job.is_empty() {
+            format!(
+                "SELECT \"{schema}\".outpost_end_entry({}, {hash}, {}, {}, {number}, {nonce}, {}, {}, {})",
+                literal(module),
+                literal(receiver),
+                bytes_literal(stream),
+                literal(reply_to),
+                reply.as_deref().unwrap_or("NULL"),
+                clock::wall().0
+            )
+        } else {
+            let outcome = reply.as_deref().unwrap_or("''");
+            format!("SELECT \"{schema}\".outpost_end_job({}, {claim}, {outcome})", literal(job))
+        };
+        match self.tx.commit_after(Some(end)).await {
+            Ok(()) => Ok(true),
+            Err(error) if code(&error) == Some(OBSOLETE) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Returns the error of a call that got no transaction. It leaves out the cause, since it may reach a client.
+pub(crate) fn no_transaction(error: &sqlx::Error) -> CallError {
+    if matches!(error, sqlx::Error::PoolTimedOut) {
+        return CallError::NoTransaction("no connection became available; run `outpost status` for details");
+    }
+    tracing::warn!(%error, "failed to begin a transaction");
+    CallError::NoTransaction("the database is unavailable; run `outpost status` for details")
+}
+
+fn bytes_literal(bytes: &[u8]) -> String {
+    format!("decode('{}', 'hex')", HEXLOWER.encode(bytes))
+}

@@ -1,0 +1,176 @@
+//! Runs a method that takes a `&mut Tx`. `#[outpost::service]` generates the calls into this module.
+//!
+//! ```text
+//! a delivery ───────────────▶ begin ─────────────────────────▶ method ─▶ end the delivery ─┐
+//! a call with a key or an ID ▶ begin ─▶ claim it, or replay ──▶ method ─▶ store the result ─┼─▶ commit
+//! any other call ───────────▶ begin ─────────────────────────▶ method ─────────────────────┘
+//! ```
+
+use std::sync::Arc;
+
+use outpost_call::context::{
+    CallContext, delivery as call_id,
+    error::CallError,
+    error_marks::is_committed,
+    headers::{OUTBOX_REPLIED, OUTBOX_TAKEN},
+    idempotency,
+    wire::{Decode, Encode},
+};
+use outpost_database::text::describe;
+use outpost_module::{
+    SharedValues,
+    delivery::{
+        outcome::{Outcome, check_response_size},
+        saved_call::delivered_entry,
+    },
+    service::{
+        envelope::{JsonRequest, MethodArgs},
+        error::hide_cause,
+    },
+};
+use outpost_store::entry::{EntryId, EntryUpdate};
+use tonic::{Request, Response, Status, metadata::MetadataMap};
+
+use crate::{
+    Db, Tx,
+    delivery::{DeliveryTx, no_transaction},
+    idempotency::ResultRecord,
+};
+
+/// The implementation of a service, along with the pool that its methods get their transactions from.
+pub struct WithDb<S> {
+    pub service: S,
+    db: Option<Arc<Db>>,
+}
+
+/// The outcome of [`WithDb::begin`].
+#[expect(clippy::large_enum_variant, reason = "it is taken apart at once")]
+pub enum Begun<R> {
+    Run(MethodTx),
+    /// The call has taken effect before, with this response.
+    Replay(Response<R>),
+}
+
+/// The transaction of one call.
+pub struct MethodTx {
+    path: &'static str,
+    kind: CallKind,
+}
+
+enum CallKind {
+    Delivery(DeliveryTx),
+    Direct(Tx, Option<ResultRecord>),
+}
+
+impl<S> WithDb<S> {
+    pub fn new(service: S) -> Self {
+        Self { service, db: SharedValues::current().and_then(|shared| shared.get()) }
+    }
+
+    pub async fn begin<A: MethodArgs, R: Decode>(&self, request: &Request<JsonRequest<A>>) -> Result<Begun<R>, Status> {
+        let path = A::PATH;
+        let Some(db) = &self.db else {
+            return Err(Status::internal(format!("`{path}` takes a `Tx`, so its service has to run in a node")));
+        };
+        // A method may have forwarded the metadata of its own delivery.
+        if let Some(entry) = delivered_entry(request.metadata()).filter(|entry| entry.method == path) {
+            let attempt = DeliveryTx::begin(db, entry).await.map_err(CallError::into_sourced_status)?;
+            return Ok(Begun::Run(MethodTx { path, kind: CallKind::Delivery(attempt) }));
+        }
+        let record = result_record(request)?;
+        let mut tx = db.begin().await.map_err(|error| no_transaction(&error).into_sourced_status())?;
+        if let Some(record) = &record {
+            let claimed = record.claim(&mut tx).await.map_err(|error| failure(path, &error))?;
+            if let Some(encoded) = claimed.map_err(CallError::into_sourced_status)? {
+                return Ok(Begun::Replay(Response::new(R::from_wire(encoded.into())?)));
+            }
+        }
+        Ok(Begun::Run(MethodTx { path, kind: CallKind::Direct(tx, record) }))
+    }
+}
+
+/// Identifies a call by its idempotency key or its call ID, if it has either.
+fn result_record<A: MethodArgs>(request: &Request<JsonRequest<A>>) -> Result<Option<ResultRecord>, Status> {
+    let headers = request.metadata().as_ref();
+    let key = idempotency::key(headers).map_err(CallError::into_sourced_status)?;
+    let Some(id) = key.as_deref().or_else(|| call_id::call_id(headers)) else { return Ok(None) };
+    let client = CallContext::current().baggage.and_then(|baggage| baggage.client());
+    let mut scope = client.map(|client| client.key()).unwrap_or_default().into_bytes();
+    if let Some(key) = request.get_ref().key() {
+        scope.push(0);
+        scope.extend(key.as_bytes());
+    }
+    Ok(Some(ResultRecord::new(A::PATH, &scope, id, request.get_ref().fingerprint()?)))
+}
+
+impl MethodTx {
+    pub fn tx(&mut self) -> &mut Tx {
+        match &mut self.kind {
+            CallKind::Delivery(attempt) => &mut attempt.tx,
+            CallKind::Direct(tx, _) => tx,
+        }
+    }
+
+    /// Commits if the method has succeeded or has asked for it, and returns the response.
+    pub async fn end<R: Encode>(self, result: Result<R, Status>) -> Result<Response<R>, Status> {
+        let encoded = match &result {
+            Ok(response) => Ok(response.to_wire()?),
+            Err(status) if is_committed(status) => Err(status.clone()),
+            Err(_) => return result.map(Response::new),
+        };
+        let headers = self.commit(encoded).await?;
+        match result {
+            Ok(response) => Ok(Response::from_parts(headers, response, http::Extensions::new())),
+            Err(mut status) => {
+                status.metadata_mut().as_mut().extend(headers.into_headers());
+                Err(status)
+            }
+        }
+    }
+
+    /// Commits, and returns the headers that tell a delivery's sender so.
+    async fn commit(self, result: Result<Vec<u8>, Status>) -> Result<MetadataMap, Status> {
+        let failed = |error| failure(self.path, &error);
+        let mut headers = MetadataMap::new();
+        match self.kind {
+            CallKind::Delivery(attempt) => {
+                let nonce = attempt.entry().nonce;
+                let has_reply = attempt.entry().has_reply();
+                let update = end_of_call(attempt.entry(), result)?;
+                let is_applied = attempt.commit(update).await.map_err(failed)?;
+                headers.insert(OUTBOX_TAKEN, nonce.into());
+                // Otherwise, the stored reply has the outcome of another attempt, and the sender has to read it.
+                if has_reply && is_applied {
+                    headers.insert(OUTBOX_REPLIED, nonce.into());
+                }
+            }
+            CallKind::Direct(mut tx, record) => {
+                if let Some(record) = record
+                    && let Ok(encoded) = result
+                {
+                    record.store(&mut tx, &encoded).await.map_err(failed)?;
+                }
+                tx.commit().await.map_err(failed)?;
+            }
+        }
+        Ok(headers)
+    }
+}
+
+fn end_of_call(entry: &EntryId, result: Result<Vec<u8>, Status>) -> Result<EntryUpdate, Status> {
+    if !entry.has_reply() {
+        return Ok(EntryUpdate::Delete);
+    }
+    let outcome = match result {
+        Ok(response) => {
+            check_response_size(response.len())?;
+            Outcome::Done(response.into())
+        }
+        Err(status) => Outcome::Failed(status),
+    };
+    Ok(EntryUpdate::Reply(outcome.to_wire(&entry.method)))
+}
+
+fn failure(path: &str, error: &sqlx::Error) -> Status {
+    hide_cause(path, Status::internal(format!("failed to commit the transaction: {}", describe(error))))
+}

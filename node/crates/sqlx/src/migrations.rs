@@ -1,0 +1,45 @@
+//! The [`Migrations`] of an application or a module.
+
+use sqlx::migrate::Migrator;
+
+/// A directory of sqlx migrations, along with the checked queries that the next release's migrations must not break.
+///
+/// Create one with `outpost::migrate!()`. It can also be converted from the result of `sqlx::migrate!()`, which knows
+/// no queries.
+///
+/// # Examples
+///
+/// ```
+/// let app = outpost::App::new("shop", "1.0.0").migrations(outpost::migrate!("../../../tests/migrations"));
+/// ```
+#[derive(Debug)]
+pub struct Migrations {
+    pub(crate) migrator: Migrator,
+    /// The contents of the files in `.sqlx`.
+    query_files: &'static [&'static str],
+}
+
+impl Migrations {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(migrator: Migrator, query_files: &'static [&'static str]) -> Self {
+        Self { migrator, query_files }
+    }
+
+    /// Returns the SQL of the checked queries that are meant for PostgreSQL.
+    pub(crate) fn queries(&self) -> Vec<String> {
+        #[derive(serde::Deserialize)]
+        struct QueryFile {
+            db_name: String,
+            query: String,
+        }
+        let files = self.query_files.iter().filter_map(|file| serde_json::from_str::<QueryFile>(file).ok());
+        files.filter(|file| file.db_name == "PostgreSQL").map(|file| file.query).collect()
+    }
+}
+
+impl From<Migrator> for Migrations {
+    fn from(migrator: Migrator) -> Self {
+        Self::new(migrator, &[])
+    }
+}

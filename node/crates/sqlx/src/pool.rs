@@ -1,0 +1,213 @@
+//! Opens the application's pool on the store's primary, follows failovers, and explains why the pool doesn't work.
+
+use std::{
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use outpost_database::text::describe;
+use outpost_postgres::{LocatedPrimary, PrimaryFollower};
+use parking_lot::Mutex;
+use sqlx::{
+    ConnectOptions as _, Connection as _, PgConnection, PgPool,
+    pool::PoolConnectionMetadata,
+    postgres::{PgConnectOptions, PgPoolOptions},
+};
+use tokio::time::{Instant, timeout};
+
+use crate::{error::DatabaseError, permits::DeliveryPermits};
+
+/// How long a health check waits for a connection.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a connection is trusted after sqlx has tested it on its return to the pool, as in HikariCP.
+const TRUSTED_FOR: Duration = Duration::from_millis(500);
+
+/// A pool, and those that have replaced it.
+///
+/// sqlx waits forever for a server that stops responding in mid-request, even if the request is cancelled. Each such
+/// connection keeps its place in the pool, so a failover has to start a new one.
+#[derive(Debug)]
+pub(crate) struct PoolChain {
+    pool: PgPool,
+    permits: DeliveryPermits,
+    next: OnceLock<Box<Self>>,
+}
+
+impl PoolChain {
+    pub(crate) fn new(pool: PgPool) -> Self {
+        Self { permits: DeliveryPermits::new(pool.options().get_max_connections()), pool, next: OnceLock::new() }
+    }
+
+    fn last(&self) -> &Self {
+        self.next.get().map_or(self, |next| next.last())
+    }
+
+    pub(crate) fn current(&self) -> &PgPool {
+        &self.last().pool
+    }
+
+    pub(crate) fn delivery_permits(&self) -> &DeliveryPermits {
+        &self.last().permits
+    }
+
+    /// Sets the options of all pools, since the application may have kept a clone of any.
+    pub(crate) fn set_connect_options(&self, options: PgConnectOptions) {
+        if let Some(next) = self.next.get() {
+            next.set_connect_options(options.clone());
+        }
+        self.pool.set_connect_options(options);
+    }
+
+    pub(crate) fn replace(&self) {
+        let Self { pool, permits, next } = self.last();
+        next.get_or_init(|| Box::new(Self::new(empty_copy(pool))));
+        permits.close();
+    }
+}
+
+fn empty_copy(pool: &PgPool) -> PgPool {
+    pool.options().clone().min_connections(0).connect_lazy_with((*pool.connect_options()).clone())
+}
+
+/// What the hooks of a pool know about its server.
+#[derive(Debug)]
+struct PrimaryState {
+    follower: PrimaryFollower,
+    /// Connections that were opened before this time may lead to a former primary.
+    replaced_at: Mutex<Option<Instant>>,
+    is_used: AtomicBool,
+}
+
+/// Keeps the pools that Outpost has opened pointed at the primary.
+#[derive(Debug)]
+pub(crate) struct PoolTarget {
+    state: Arc<PrimaryState>,
+    /// The current server, or `None` while it is being looked for.
+    primary: Option<LocatedPrimary>,
+}
+
+impl PrimaryState {
+    fn is_stale(&self, connection: &PoolConnectionMetadata) -> bool {
+        self.replaced_at.lock().is_some_and(|replaced_at| connection.age >= replaced_at.elapsed())
+    }
+
+    async fn check(&self, connection: &mut PgConnection, metadata: PoolConnectionMetadata) -> sqlx::Result<bool> {
+        if self.is_stale(&metadata) {
+            return Ok(false);
+        }
+        self.is_used.store(true, Relaxed);
+        if metadata.idle_for < TRUSTED_FOR {
+            return Ok(true);
+        }
+        // This replaces sqlx's own ping, which would wait for a frozen server until the acquire timeout.
+        tokio::select! {
+            biased;
+            result = connection.ping() => Ok(result.is_ok()),
+            () = self.follower.promotion() => Ok(false),
+        }
+    }
+}
+
+impl PoolTarget {
+    /// Finds the primary, and returns a pool that connects to it on demand.
+    pub(crate) async fn open(follower: PrimaryFollower, max_connections: u32) -> Result<(Self, PgPool), DatabaseError> {
+        let state = Arc::new(PrimaryState { follower, replaced_at: Mutex::default(), is_used: AtomicBool::new(false) });
+        let mut target = Self { state: Arc::clone(&state), primary: None };
+        let options = target.connect_options().await?;
+        let on_acquire = Arc::clone(&state);
+        let pool = PgPoolOptions::new()
+            .max_connections(max_connections)
+            .test_before_acquire(false)
+            .before_acquire(move |connection, metadata| {
+                let state = Arc::clone(&on_acquire);
+                Box::pin(async move { state.check(connection, metadata).await })
+            })
+            // Otherwise, a query that was abandoned on a frozen server would keep its place in the pool.
+            .after_release(move |_, metadata| Box::pin(std::future::ready(Ok(!state.is_stale(&metadata)))))
+            .connect_lazy_with(options);
+        Ok((target, pool))
+    }
+
+    async fn connect_options(&mut self) -> Result<PgConnectOptions, DatabaseError> {
+        let primary = match &self.primary {
+            Some(primary) => primary,
+            None => self.primary.insert(self.state.follower.locate().await?),
+        };
+        let options: PgConnectOptions = self.state.follower.url(primary).await?.expose().parse()?;
+        // PgBouncer rejects this parameter, which has made no difference since PostgreSQL 12.
+        Ok(options.extra_float_digits(None))
+    }
+
+    /// Passes the current options to `apply`, and retires the open connections if the primary may have changed.
+    pub(crate) async fn update(
+        &mut self,
+        is_promoted: bool,
+        apply: impl FnOnce(PgConnectOptions),
+    ) -> Result<(), DatabaseError> {
+        let follower = &self.state.follower;
+        if self.state.is_used.swap(false, Relaxed) {
+            follower.record_use();
+        }
+        let is_lost = is_promoted || self.primary.as_ref().is_none_or(|primary| follower.has_lost(primary));
+        if is_lost {
+            self.primary = None;
+            self.retire_connections();
+        }
+        apply(self.connect_options().await?);
+        if is_lost {
+            // Some may have been opened to the old server during the search.
+            self.retire_connections();
+        }
+        Ok(())
+    }
+
+    fn retire_connections(&self) {
+        *self.state.replaced_at.lock() = Some(Instant::now());
+    }
+}
+
+/// Returns the reason why a pool cannot provide a connection. sqlx reports all of them as a timeout.
+pub(crate) async fn diagnose(pool: &PgPool) -> Option<String> {
+    if matches!(timeout(CHECK_TIMEOUT, pool.acquire()).await, Ok(Ok(_))) {
+        return None;
+    }
+    if pool.is_closed() {
+        return Some("the application has closed its pool".to_owned());
+    }
+    let options = pool.connect_options();
+    let server = display(pool);
+    match timeout(CHECK_TIMEOUT, options.connect()).await {
+        Ok(Ok(connection)) => drop(connection.close().await),
+        Ok(Err(error)) => return Some(format!("the pool cannot connect to {server}: {}", describe(&error))),
+        Err(_) => return Some(format!("the pool cannot connect to {server}: the server does not respond")),
+    }
+    // A pool can be full of nothing but attempts to connect, which a copy of it would fail in the same way.
+    if !matches!(timeout(CHECK_TIMEOUT, empty_copy(pool).acquire()).await, Ok(Ok(_))) {
+        return Some(format!(
+            "the pool cannot set up a connection to {server}; check its `after_connect` hook, if any"
+        ));
+    }
+    let size = pool.options().get_max_connections();
+    (pool.size() >= size && pool.num_idle() == 0).then(|| {
+        format!(
+            "all {size} connections of the pool have been in use for more than {CHECK_TIMEOUT:?}; look for slow queries \
+             and long transactions, or raise `sql.max_connections`"
+        )
+    })
+}
+
+/// Returns the server and database of a pool, without its credentials.
+pub fn display(pool: &PgPool) -> String {
+    let options = pool.connect_options();
+    let host = options.get_socket().map_or(options.get_host().to_owned(), |socket| socket.display().to_string());
+    format!("postgres://{host}:{}/{}", options.get_port(), options.get_database().unwrap_or(options.get_username()))
+}
+
+/// Returns a value for `store.url` that leads to the same database as a pool.
+pub fn store_url(pool: &PgPool) -> String {
+    pool.connect_options().to_url_lossy().into()
+}

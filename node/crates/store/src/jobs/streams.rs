@@ -1,0 +1,66 @@
+//! Orders the jobs that the application's SQL transactions have sent. Only PostgreSQL has such jobs.
+//!
+//! The jobs of a *stream* run one at a time, whatever their methods. Each is inserted as blocked, and is unblocked once
+//! it is the first unfinished one. That is a separate statement, which the sender runs after its commit and the previous
+//! job's node after storing its result. Whichever of them comes last sees both changes, so neither waits for the other.
+
+use crate::{
+    engine::{SqlTransaction, StoreError, StoreValue},
+    node_store::NodeStore,
+};
+
+/// Number of advisory locks that all streams share, so that they cannot fill the server's lock table.
+const LOCKS: u16 = 1024;
+
+/// A hash of the keys that identify a stream.
+pub type StreamId = [u8; 16];
+
+/// Returns the advisory lock that a transaction holds while it adds to a stream.
+pub fn lock_of(stream: &StreamId) -> u16 {
+    u16::from_be_bytes([stream[0], stream[1]]) % LOCKS
+}
+
+/// Builds the statement that unblocks the first job in each of the selected streams.
+///
+/// Whoever has locked a blocked job has cancelled it or added to its stream, and so runs this statement later.
+macro_rules! unblock {
+    ($streams:literal) => {
+        concat!(
+            "UPDATE outpost_jobs SET state = CASE WHEN due_ms > created_ms THEN 'scheduled' ELSE 'ready' END \
+             WHERE ctid = ANY (ARRAY(SELECT job.ctid FROM ",
+            $streams,
+            " AS batch (_stream), LATERAL ( \
+                 SELECT ctid FROM outpost_jobs WHERE state || '' = 'blocked' AND id = ( \
+                     SELECT id FROM outpost_jobs WHERE stream = _stream AND length(stream) > 0 AND expires_ms = 0 \
+                     ORDER BY number LIMIT 1 \
+                 ) FOR UPDATE SKIP LOCKED \
+             ) AS job)) RETURNING queue"
+        )
+    };
+}
+
+impl NodeStore {
+    /// Unblocks the jobs that are first in the given streams, and returns their queues.
+    pub async fn unblock_streams(&self, streams: &[Vec<u8>]) -> Result<Vec<String>, StoreError> {
+        self.unblock(unblock!("unnest($1)"), vec![StoreValue::array(streams, Vec::as_slice)]).await
+    }
+
+    /// Like [`NodeStore::unblock_streams`], but for all of them. This reads every job that is in a stream.
+    pub async fn unblock_all_streams(&self) -> Result<Vec<String>, StoreError> {
+        let sql = unblock!("(SELECT DISTINCT stream FROM outpost_jobs WHERE length(stream) > 0 AND expires_ms = 0)");
+        self.unblock(sql, Vec::new()).await
+    }
+
+    async fn unblock(&self, sql: &'static str, values: Vec<StoreValue>) -> Result<Vec<String>, StoreError> {
+        let [rows] = self.transact(SqlTransaction::default().write(sql, values)).await?;
+        Ok(rows.into_iter().map(|mut row| row.text()).collect())
+    }
+
+    /// Returns the ID of the first unfinished job in a stream.
+    pub async fn first_in_stream(&self, stream: &[u8]) -> Result<Option<String>, StoreError> {
+        const READ: &str = "SELECT id FROM outpost_jobs WHERE stream = $1 AND length(stream) > 0 AND expires_ms = 0 \
+                            ORDER BY number LIMIT 1";
+        let [mut rows] = self.transact(SqlTransaction::default().read(READ, vec![stream.into()])).await?;
+        Ok(rows.pop().map(|mut row| row.text()))
+    }
+}

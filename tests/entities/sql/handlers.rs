@@ -1,0 +1,158 @@
+//! Tests that a handler which takes a `Tx` takes effect exactly once (INV-30).
+
+use axum::{
+    Json, Router,
+    extract::{Path, State},
+    routing::post,
+};
+use futures_util::future::join_all;
+use http::Request;
+use outpost::{Cron, Db, sql::IdempotencyKey, web};
+use tonic::Status;
+
+use super::*;
+
+#[tokio::test]
+async fn attempt_rolls_back_if_another_one_has_committed_in_the_meantime() {
+    let shop = Shop::start(nodes(2)).await;
+    let lock = session(&shop.database, "SELECT pg_advisory_lock(1)").await;
+    shop.senders.jobs.enqueue(EffectsCall::held(1)).await.unwrap();
+    shop.cluster.handle::<RelayHandle>("n1").hold("ada", 1).await.unwrap();
+    wait_for_blocked(&shop.database, 2).await;
+    shop.database.sql("SELECT outpost_end_job(id, claim, '') FROM outpost_jobs; DELETE FROM outpost_outbox").await;
+    drop(lock);
+    assert_eq!(shop.effects().await, [""; 0]);
+    assert_eq!(shop.database.sql("SELECT state FROM outpost_jobs").await, ["succeeded"]);
+}
+
+#[tokio::test]
+async fn attempt_that_times_out_leaves_nothing_behind() {
+    let shop = Shop::start(nodes(1).set("delivery.timeout", "400ms")).await;
+    let lock = session(&shop.database, "SELECT pg_advisory_lock(1)").await;
+    let id = shop.senders.jobs.enqueue(EffectsCall::held(1)).await.unwrap();
+    wait_for_blocked(&shop.database, 2).await;
+    drop(lock);
+    assert_eq!(shop.effects().await, ["held|0"]);
+    assert!(shop.senders.jobs.get(&id).await.unwrap().unwrap().attempts[0].error.is_some());
+}
+
+#[tokio::test]
+async fn reply_is_committed_with_the_transaction_of_the_handler() {
+    let shop = Shop::start(nodes(2)).await;
+    let relay: RelayHandle = shop.cluster.handle("n2");
+    relay.ask("ada", 7).await.unwrap();
+    assert_eq!(shop.effects().await, ["asked|7"]);
+    assert_eq!(relay.get("ada").await.unwrap().replies, [7]);
+}
+
+#[tokio::test]
+async fn slow_jobs_leave_connections_for_requests() {
+    let shop = Shop::start(nodes(1).set("sql.max_connections", "4")).await;
+    let lock = session(&shop.database, "SELECT pg_advisory_lock(1)").await;
+    for _ in 0..10 {
+        shop.senders.jobs.enqueue(EffectsCall::held(1)).await.unwrap();
+    }
+    wait_for_blocked(&shop.database, 2).await;
+    let _requests = within("two connections", join_all([(); 2].map(|()| shop.senders.db.begin()))).await;
+    wait_for_blocked(&shop.database, 2).await;
+    drop((lock, _requests));
+    assert_eq!(shop.effects().await.len(), 10);
+}
+
+#[tokio::test]
+async fn job_does_not_wait_for_the_backlog_of_another_method() {
+    let shop = Shop::start(nodes(1).set("sql.max_connections", "2")).await;
+    let lock = session(&shop.database, "SELECT pg_advisory_lock(1)").await;
+    for _ in 0..40 {
+        shop.senders.jobs.enqueue(EffectsCall::held(1)).await.unwrap();
+    }
+    shop.senders.jobs.enqueue(EffectsCall::record("job".to_owned(), 1)).await.unwrap();
+    wait_for_rows(&shop.database, "SELECT count(*) FROM outpost_jobs WHERE state = 'running'", &["41"]).await;
+    drop(lock);
+    let effects = shop.effects().await;
+    assert!(effects[..20].contains(&"job|1".to_owned()), "{effects:?}");
+}
+
+#[tokio::test]
+async fn cron_job_commits_once_for_each_occurrence_and_not_if_it_fails() {
+    async fn nightly(db: Db) -> Result<(), BoxError> {
+        db.cron("nightly", Cron::new("@daily", "UTC")?, async |tx| {
+            // A sequence counts the runs that roll back too.
+            let run: i64 = sqlx::query_scalar("SELECT nextval('runs')").fetch_one(&mut **tx).await?;
+            orders::record(tx, "cron", run).await?;
+            if run == 1 { Err("the first run fails".into()) } else { Ok(()) }
+        });
+        Ok(())
+    }
+    let database = Postgres::database().await;
+    database.sql("SET ROLE shop; CREATE SEQUENCE runs").await;
+    let app = || orders::app().add(Module::worker("nightly", nightly).on_every_node());
+    let cluster = nodes(2).set("store.url", &database.url()).start(app).await;
+    wait_for_rows(&database, "SELECT id FROM outpost_jobs", &["cron:nightly:nightly"]).await;
+    for _ in 0..2 {
+        cluster.advance(Duration::from_secs(24 * 3600)).await;
+    }
+    assert_eq!(database.sql("SELECT id FROM effects ORDER BY id").await, ["2", "3"]);
+}
+
+#[tokio::test]
+async fn web_route_takes_effect_once_for_each_idempotency_key() {
+    async fn pay(
+        db: State<Db>,
+        Path(user): Path<String>,
+        key: IdempotencyKey,
+        cents: Json<i64>,
+    ) -> web::Result<Json<i64>> {
+        let payment = db.idempotent(key, &user, &cents.0, async |tx| {
+            orders::record(tx, &user, cents.0).await?;
+            if cents.0 < 0 {
+                return Err(Status::invalid_argument("negative amount").into());
+            }
+            Ok(sqlx::query_scalar("SELECT max(number) FROM effects").fetch_one(&mut **tx).await?)
+        });
+        payment.await.map(Json)
+    }
+    let site = async |db: Db| Ok::<_, BoxError>(Router::new().route("/{user}", post(pay)).with_state(db));
+    let database = Postgres::database().await;
+    let app = move || orders::app().add(Module::web("site", site));
+    let cluster = nodes(2).set("store.url", &database.url()).start(app).await;
+    let send = async |node: &str, user: &str, key: Option<&str>, cents: i64| {
+        let mut request = Request::post(format!("/{user}")).header("content-type", "application/json");
+        if let Some(key) = key {
+            request = request.header("idempotency-key", key);
+        }
+        let response = cluster.http(node, request.body(cents.to_string()).unwrap()).await;
+        (response.status().as_u16(), response.into_body())
+    };
+    for response in join_all(["n1", "n2", "n1", "n2"].map(|node| send(node, "ada", Some("k"), 5))).await {
+        assert_eq!(response, (200, "1".to_owned()));
+    }
+    assert_eq!(send("n1", "bob", Some("k"), 5).await, (200, "2".to_owned()));
+    assert!(send("n1", "ada", Some("k"), 6).await.1.contains("already used for a different request"));
+    assert_eq!(send("n1", "ada", Some("two words"), 5).await.0, 400);
+    assert_eq!(send("n1", "ada", Some("refused"), -1).await.0, 400);
+    for key in [Some("refused"), None, None] {
+        assert_eq!(send("n2", "ada", key, 7).await.0, 200);
+    }
+    assert_eq!(database.sql("SELECT id FROM effects ORDER BY number").await, ["5", "5", "7", "7", "7"]);
+
+    // The first request waits for longer than its retry does.
+    let lock = session(&database, "BEGIN; LOCK effects").await;
+    let retry = async {
+        wait_for_blocked(&database, 1).await;
+        assert_eq!(send("n2", "ada", Some("slow"), 8).await.0, 409);
+        drop(lock);
+    };
+    assert_eq!(tokio::join!(send("n1", "ada", Some("slow"), 8), retry).0.0, 200);
+
+    // Move the results to just ahead of the point up to which the nodes have already looked.
+    database
+        .sql("UPDATE outpost_answers SET at_ms = extract(epoch FROM now() - interval '1 hour') * 1000 + 2000")
+        .await;
+    until("the results to expire", async || {
+        cluster.advance(Duration::from_secs(60)).await;
+        let left = database.sql("SELECT 1 FROM outpost_answers WHERE module = ''").await;
+        if left.is_empty() { Ok(()) } else { Err(format!("{} are left", left.len())) }
+    })
+    .await;
+}

@@ -1,0 +1,111 @@
+//! Tests where the application's pool connects, and what `status` says about it.
+
+use outpost::{ConfigSources, Db};
+use sqlx::{PgPool, postgres::PgPoolOptions};
+
+use std::net::Ipv4Addr;
+
+use outpost_tests::proxy::Proxy;
+use tokio::time::timeout;
+
+use super::*;
+
+async fn wait_for_problem(cluster: &TestCluster, part: &str) {
+    cluster
+        .wait_until(part, |view| {
+            let is_reported = view.problems.iter().any(|problem| problem.contains(part));
+            is_reported.then_some(()).ok_or_else(|| format!("{:?}", view.problems))
+        })
+        .await;
+}
+
+#[tokio::test]
+async fn pool_follows_a_promoted_standby_although_the_old_primary_is_up() {
+    let primary = Postgres::start().await;
+    let standby = primary.standby().await;
+    let url = format!("postgres://shop@127.0.0.1:{},127.0.0.1:{}/shop", standby.port, primary.port);
+    let shop = Shop::on(nodes(1).set("store.url", &url), primary).await;
+    let port = async || {
+        let port = sqlx::query_scalar::<_, i32>("SELECT inet_server_port()").fetch_one(&shop.senders.db).await;
+        port.map_err(|error| error.to_string())
+    };
+    assert_eq!(port().await, Ok(shop.database.port.into()));
+    standby.sql("SELECT pg_promote()").await;
+    until("the pool to move", async || match port().await? {
+        port if port == i32::from(standby.port) => Ok(()),
+        port => Err(format!("it uses port {port}")),
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn pool_recovers_although_all_its_connections_wait_for_the_old_primary() {
+    let primary = Postgres::start().await;
+    let standby = primary.standby().await;
+    let proxy = Proxy::before((Ipv4Addr::LOCALHOST, primary.port).into()).await;
+    let url = format!("postgres://shop@127.0.0.1:{},127.0.0.1:{}/shop", proxy.address.port(), standby.port);
+    let shop = Shop::on(nodes(1).set("store.url", &url).set("sql.max_connections", "2"), primary).await;
+    wait_for_rows(&standby, "SELECT count(*) FROM pg_tables WHERE tablename = 'orders'", &["1"]).await;
+    let _lock = session(&shop.database, "SELECT pg_advisory_lock(1)").await;
+    shop.senders.jobs.enqueue(EffectsCall::held(1)).await.unwrap();
+    wait_for_blocked(&shop.database, 1).await;
+    let connection = shop.senders.db.acquire().await.unwrap();
+    proxy.drop_responses();
+    drop(connection);
+    standby.sql("SELECT pg_promote()").await;
+    until("the pool to move", async || {
+        let query = sqlx::query("INSERT INTO orders (id) VALUES (1) ON CONFLICT DO NOTHING").execute(&shop.senders.db);
+        timeout(Duration::from_millis(500), query).await.map_err(|error| error.to_string())
+    })
+    .await
+    .unwrap();
+
+    let mut tx = shop.senders.db.begin().await.unwrap();
+    shop.senders.jobs.enqueue_in(&mut tx, EffectsCall::record("job".to_owned(), 1)).unwrap();
+    tx.commit().await.unwrap();
+    wait_for_rows(&standby, "SELECT id FROM effects WHERE kind = 'job'", &["1"]).await;
+}
+
+#[tokio::test]
+async fn status_says_why_the_pool_has_no_connection() {
+    let database = Postgres::start().await;
+    let shop = Shop::on(nodes(1).set("store.url", &database.url()).set("sql.max_connections", "2"), database).await;
+    let held = [shop.senders.db.acquire().await.unwrap(), shop.senders.db.acquire().await.unwrap()];
+    wait_for_problem(&shop.cluster, "all 2 connections of the pool have been in use").await;
+    shop.database.sql("ALTER ROLE shop NOLOGIN").await;
+    for connection in held {
+        connection.close().await.unwrap();
+    }
+    wait_for_problem(&shop.cluster, "role \"shop\" is not permitted to log in").await;
+}
+
+#[tokio::test]
+async fn own_pool_selects_the_store_and_must_not_be_on_another_database() {
+    let (database, other) = tokio::join!(Postgres::database(), Postgres::database());
+    let pool = PgPool::connect(&database.url()).await.unwrap();
+    let (module, db) = probe::<Db>("probe");
+    let app = |pool: &PgPool| App::new("shop", "1.0.0").pool(pool.clone()).add(module());
+    let sources = ConfigSources::on_free_ports();
+
+    let error = app(&pool).start(&sources.clone().set("store.url", &other.url())).await.unwrap_err().to_string();
+    for named in [&database, &other] {
+        assert!(error.contains(&named.url().replace("shop@", "")), "{error}");
+    }
+    let error = app(&pool).start(&sources.clone().set("store.url", "sqlite::memory:")).await.unwrap_err().to_string();
+    assert!(error.contains(&database.url().replace("shop@", "")) && error.contains("sqlite::memory:"), "{error}");
+
+    let failing = PgPoolOptions::new().after_connect(|_, _| Box::pin(async { Err(sqlx::Error::RowNotFound) }));
+    let error = app(&failing.connect_lazy(&database.url()).unwrap()).start(&sources).await.unwrap_err().to_string();
+    assert!(error.contains("check its `after_connect` hook"), "{error}");
+
+    let _node = app(&pool).start(&sources).await.unwrap();
+    assert_eq!(database.sql("SELECT count(*) FROM outpost_leases").await, ["1"]);
+    pool.close().await;
+    assert!(taken(db).await.is_closed());
+}
+
+#[tokio::test]
+async fn program_that_uses_sql_says_how_to_get_a_database() {
+    let error = orders::app().start(&ConfigSources::on_free_ports()).await.unwrap_err().to_string();
+    assert!(error.contains("set `DATABASE_URL` to a PostgreSQL database, or run `outpost dev`"), "{error}");
+}
