@@ -1,0 +1,183 @@
+//! Benchmarks SQL routes and transactional jobs on PostgreSQL, with synchronous commits.
+//!
+//! ```text
+//! cargo build --release --manifest-path benches/sql/peers/Cargo.toml --target-dir target/sql-peers
+//! cargo bench -p outpost-benches --bench sql                    # run all scenarios
+//! cargo bench -p outpost-benches --bench sql -- route pickup    # or some of: route, trips, job, pickup
+//! ```
+//!
+//! Each contender runs in a child process, and has a server of its own. Results are printed as Markdown. A failed call or
+//! an incorrect result fails the run, but a missed target does not.
+
+#![expect(clippy::print_stdout, reason = "benchmarks print their results to stdout")]
+
+#[path = "../shared/cli.rs"]
+mod cli;
+#[expect(dead_code, reason = "some statistics are only used by other benchmarks")]
+#[path = "../shared/client.rs"]
+mod client;
+mod contender;
+#[expect(dead_code, reason = "some targets are only used by other benchmarks")]
+#[path = "../shared/ratio.rs"]
+mod ratio;
+mod servers;
+
+use std::{env, io, process::ExitCode, time::Duration};
+
+use outpost_tests::measure::runtime;
+use tokio::time::{Instant, sleep};
+
+use client::{Caller, Connection};
+use contender::{Contender, Link, SERVER_VARIABLE};
+use ratio::{Series, Target};
+
+const CLIENTS: usize = 64;
+const ROUNDS: usize = 5;
+const ROUND_TIME: Duration = Duration::from_secs(3);
+/// The sizes of the pool that every contender is tried with.
+const POOL_SIZES: [u32; 2] = [16, 48];
+/// Each setting of the peers, as a label and the value of `PEER`.
+const PEERS: [(&str, &str); 4] = [
+    ("Awa", "awa"),
+    ("Awa, 256 workers", "awa-wide"),
+    ("graphile_worker", "graphile"),
+    ("graphile_worker, batched", "graphile-batched"),
+];
+
+#[derive(Clone)]
+struct Post(&'static str, &'static str);
+
+impl Caller for Post {
+    async fn call(&mut self, connection: &mut Connection) -> io::Result<bool> {
+        connection.post(self.0, "", self.1).await.map(|_| true)
+    }
+}
+
+fn main() -> ExitCode {
+    match env::var(SERVER_VARIABLE).as_deref() {
+        Ok("outpost") => return servers::outpost(),
+        Ok(_) => servers::plain().expect("the server failed"),
+        Err(_) => {}
+    }
+    let mut scenarios: Vec<String> = env::args().skip(1).filter(|argument| argument != "--bench").collect();
+    if scenarios.is_empty() {
+        scenarios = ["route", "trips", "job", "pickup"].map(String::from).into();
+    }
+    let title = format!("PostgreSQL, median of {ROUNDS} rounds of {ROUND_TIME:?}");
+    let columns = ["scenario", "work", "measured", "baseline", "ratio (range of rounds)", "target", "result"];
+    cli::print_header(&title, &columns);
+    for scenario in scenarios {
+        match scenario.as_str() {
+            "route" => runtime(1).block_on(route()),
+            "trips" => runtime(1).block_on(trips()),
+            "job" => runtime(1).block_on(job()),
+            "pickup" => runtime(1).block_on(pickup()),
+            _ => cli::usage_error(&format!("unknown scenario `{scenario}`; expected route, trips, job or pickup")),
+        }
+    }
+    ExitCode::SUCCESS
+}
+
+/// A route that runs one query.
+async fn route() {
+    let mut entries = Vec::new();
+    for contender in [Contender::outpost(1, 10, Link::Direct).await, Contender::plain(10, Link::Direct).await] {
+        client::run(contender.address, Post("/query", ""), CLIENTS, Duration::from_secs(1)).await;
+        entries.push((Series::new(contender.name, "requests/s"), contender));
+    }
+    for _ in 0..ROUNDS {
+        for (series, contender) in &mut entries {
+            series.push(client::run(contender.address, Post("/query", ""), CLIENTS, ROUND_TIME).await.per_second);
+        }
+    }
+    ratio::print_ratio("route", "one query", &entries[0].0, &entries[1].0, Target::AtLeast(0.95));
+}
+
+/// Counts the round trips of a transaction, by making each of them take much longer than everything else.
+async fn trips() {
+    const DELAY: Duration = Duration::from_millis(100);
+    let count = async |contender: &Contender, jobs: &str| {
+        let mut connection = Connection::open(contender.address).await;
+        let mut fastest = Duration::MAX;
+        contender.delay_database(DELAY);
+        // The first requests also open connections and prepare statements.
+        for _ in 0..8 {
+            let started_at = Instant::now();
+            connection.post("/order", "", jobs).await.expect("call failed");
+            fastest = fastest.min(started_at.elapsed());
+            // Outpost would save a round trip by not testing a connection that has just been used.
+            sleep(7 * DELAY).await;
+        }
+        fastest.div_duration_f64(DELAY).floor()
+    };
+    let plain = Contender::plain(2, Link::Proxied).await;
+    let baseline = count(&plain, "0").await;
+    let outpost = Contender::outpost(1, 2, Link::Proxied).await;
+    outpost.hold_jobs().await;
+    for jobs in ["0", "1", "1000"] {
+        let trips = count(&outpost, jobs).await;
+        let measured = format!("{trips} round trips; plain sqlx: {baseline}");
+        let verdict = ratio::verdict(trips <= baseline + 1.0);
+        ratio::print_value("trips", &format!("one INSERT and {jobs} jobs"), &measured, "1 more", verdict);
+    }
+}
+
+/// Inserts a row along with a job, which inserts another.
+async fn job() {
+    let mut ours = Vec::new();
+    let mut theirs = Vec::new();
+    for pool in POOL_SIZES {
+        ours.push(trial(Contender::outpost(1, pool, Link::Direct).await, pool).await);
+        for (label, peer) in PEERS {
+            theirs.push(trial(Contender::peer(label, peer, pool).await, pool).await);
+        }
+    }
+    let mut entries = [ours, theirs].map(|trials| {
+        let (_, best) = trials.into_iter().max_by(|a, b| a.0.total_cmp(&b.0)).expect("there are several settings");
+        (Series::new(best.name, "jobs/s"), best)
+    });
+    for _ in 0..ROUNDS {
+        for (series, contender) in &mut entries {
+            series.push(orders_per_second(contender).await);
+        }
+    }
+    let work = format!("insert, enqueue and run, {CLIENTS} clients, best settings");
+    ratio::print_ratio("job", &work, &entries[0].0, &entries[1].0, Target::AtLeast(1.5));
+}
+
+/// Warms a contender up, and measures one round.
+async fn trial(contender: Contender, pool: u32) -> (f64, Contender) {
+    client::run(contender.address, Post("/order", "1"), CLIENTS, Duration::from_secs(1)).await;
+    contender.wait_for_invoices().await;
+    let per_second = orders_per_second(&contender).await;
+    let measured = format!("{}: {per_second:.0} jobs/s", contender.name);
+    ratio::print_value("job", &format!("one round, {pool} connections"), &measured, "-", "-");
+    (per_second, contender)
+}
+
+/// Returns the throughput of one round, including the time that its last jobs need.
+async fn orders_per_second(contender: &Contender) -> f64 {
+    contender.database.sql("VACUUM ANALYZE").await;
+    let started_at = Instant::now();
+    let orders = client::run(contender.address, Post("/order", "1"), CLIENTS, ROUND_TIME).await.calls;
+    let finished_at = contender.wait_for_invoices().await;
+    orders as f64 / (finished_at - started_at).as_secs_f64()
+}
+
+/// The time from a transaction to its job on another node. It includes the commit and the job's `BEGIN`.
+async fn pickup() {
+    let contender = Contender::outpost(2, 10, Link::Direct).await;
+    let mut connection = Connection::open(contender.address).await;
+    for _ in 0..1000 {
+        connection.post("/order", "", "1").await.expect("call failed");
+        sleep(Duration::from_millis(rand::random_range(0..20))).await;
+    }
+    contender.wait_for_invoices().await;
+    let delays = "SELECT percentile_cont(unnest) WITHIN GROUP (ORDER BY extract(epoch FROM invoices.at - orders.at) * 1000) \
+                  FROM unnest('{0.5, 0.99}'::float[]), orders JOIN invoices ON order_id = id GROUP BY unnest ORDER BY unnest";
+    let delays: Vec<f64> =
+        contender.database.sql(delays).await.iter().map(|it| cli::value("delay", Some(it.clone()))).collect();
+    let measured = format!("p50 {:.1} ms, p99 {:.1} ms", delays[0], delays[1]);
+    let verdict = ratio::verdict(delays[1] < 50.0);
+    ratio::print_value("pickup", "to a job on another node", &measured, "p99 under 50 ms", verdict);
+}
