@@ -28,7 +28,11 @@ async fn follow_moves_and_splits(tune: Tune, register: Register) {
     split(&cluster, "counter", 3).await.unwrap();
     wait_serving(&cluster, "counter", |it| it.shards.len() == 3).await;
     cluster.move_module("counter", "n1").await;
-    let left = &wait_for_deliveries(&cluster, "counter", |list| list.total == 1).await.deliveries[0];
+    // Right after the move, the one reminder in the list can be a short one, with `ada`'s shard still missing.
+    let list = wait_for_deliveries(&cluster, "counter", |list| {
+        list.total == 1 && list.deliveries.iter().any(|delivery| delivery.key == "ada")
+    });
+    let left = &list.await.deliveries[0];
     assert_eq!([&left.key, &left.name, &left.method], ["ada", "later", "/keyed.v1.Counter/Add"]);
     for key in 0..60 {
         assert_eq!(value(&counters, &key.to_string()).await, 1);
