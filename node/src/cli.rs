@@ -311,7 +311,7 @@ impl App {
     pub async fn embed<D: Parameter + 'static>(self, module: &str) -> Result<(Node, D), StartError> {
         let (sender, mut receiver) = mpsc::channel(1);
         let factory = move |dependencies: D| {
-            // Those of the first instance keep working, so the ones of any later instance are dropped.
+            // The first instance's dependencies keep working, so the caller needs no later ones.
             let _ = sender.try_send(dependencies);
             std::future::ready(Ok::<_, BoxError>(()))
         };

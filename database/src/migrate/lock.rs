@@ -18,7 +18,7 @@ const SILENCE_LIMIT: Duration = Duration::from_secs(20);
 pub(super) struct MigrationLock(PgConnection);
 
 impl MigrationLock {
-    /// Waits for the lock. There is no timeout, because another process may be building an index.
+    /// Waits for the lock without a timeout, because another process may be building an index.
     pub(super) async fn acquire(mut connection: PgConnection) -> Result<Self, sqlx::Error> {
         // The first key is the ASCII encoding of `outm`.
         let attempt = format!(

@@ -7,7 +7,7 @@ use outpost_sqlx::{Db, Migrations, NodeDatabase, SqlModule, SqlProgram, sqlx::Pg
 
 use super::{app::App, store_url};
 
-/// What an application has declared about its database.
+/// The pool and migrations that an application has declared.
 #[derive(Debug, Default)]
 pub(crate) struct SqlOptions {
     migrations: Option<Migrations>,

@@ -27,7 +27,7 @@ const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between health checks, which are skipped while the pool has an idle connection.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What a program declares about its database.
+/// The pool, migrations and schemas that a program declares.
 #[derive(Debug, Default)]
 pub struct SqlProgram<'a> {
     pub version: &'a str,

@@ -73,7 +73,7 @@ fn empty_copy(pool: &PgPool) -> PgPool {
     pool.options().clone().min_connections(0).connect_lazy_with((*pool.connect_options()).clone())
 }
 
-/// What the hooks of a pool know about its server.
+/// The state of the primary, which the hooks of a pool consult.
 #[derive(Debug)]
 struct PrimaryState {
     follower: PrimaryFollower,

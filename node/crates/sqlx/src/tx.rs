@@ -1,6 +1,6 @@
 //! The [`Tx`] type, whose commit also stores its messages and ends its delivery.
 //!
-//! Those statements and the `COMMIT` are sent as one message. That saves a round trip, and a node that freezes can never
+//! It sends those statements and the `COMMIT` as one message. That saves a round trip, and a node that freezes can never
 //! hold a lock on one of Outpost's rows.
 
 use std::{
@@ -22,7 +22,7 @@ use tokio::runtime::Handle;
 /// Size above which messages are sent as a parameter first, in bytes. Slow statements end up in logs with their text.
 const MAX_INLINE_BYTES: usize = 32 << 10;
 
-/// What all transactions of a node share.
+/// The values that all transactions of a node share.
 #[derive(Debug)]
 pub(crate) struct TxEnvironment {
     schema: SchemaName,
