@@ -25,14 +25,29 @@ pub fn code(error: &sqlx::Error) -> Option<&str> {
     Some(server_error(error)?.code())
 }
 
-/// Returns an error's message, with the server's detail and hint.
+/// Returns an error's message, with the server's detail and hint, and a remedy if there is a known one.
 pub fn describe(error: &sqlx::Error) -> String {
     let Some(error) = server_error(error) else { return error.to_string() };
     let mut text = error.message().to_owned();
     for more in [error.detail(), error.hint()].into_iter().flatten() {
         text += &format!(" ({})", more.trim_end_matches('.').replace('\n', "; "));
     }
-    text
+    match remedy(error) {
+        Some(remedy) => format!("{text}; {remedy}"),
+        None => text,
+    }
+}
+
+/// Returns what to do about an error whose message doesn't say so.
+pub fn remedy(error: &PgDatabaseError) -> Option<&'static str> {
+    match (error.code(), error.routine()) {
+        ("0A000", Some("RevalidateCachedQuery")) => Some(
+            "a migration has changed a column that the query returns, so retry the transaction; behind PgBouncer, first \
+             run `RECONNECT` in its admin console",
+        ),
+        ("3D000", _) => Some("create it with `sqlx database create`, or correct `DATABASE_URL`"),
+        _ => None,
+    }
 }
 
 pub fn server_error(error: &sqlx::Error) -> Option<&PgDatabaseError> {

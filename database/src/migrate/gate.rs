@@ -7,7 +7,8 @@ use std::{collections::BTreeSet, fmt::Write as _};
 
 use sqlx::{
     AssertSqlSafe, Column as _, Either, Executor as _, PgConnection, Row as _, SqlSafeStr as _, Statement as _,
-    TypeInfo as _, postgres::PgTypeInfo,
+    TypeInfo as _,
+    postgres::{PgColumn, PgTypeInfo},
 };
 
 use super::{
@@ -151,9 +152,30 @@ async fn prepare(
     if let Some(problem) = find_conflict_problem(connection, sql, parameters.len()).await? {
         return Ok(Err(problem));
     }
-    let columns = statement.columns().iter();
-    let columns = columns.map(|column| (column.name().to_owned(), column.type_info().name().to_owned())).collect();
+    let mut columns = Vec::new();
+    for column in statement.columns() {
+        columns.push((column.name().to_owned(), type_of(connection, column).await?));
+    }
     Ok(Ok(QueryShape { parameters, columns }))
+}
+
+/// Returns the type of a result column. That includes its length or precision, which also invalidates a statement.
+async fn type_of(connection: &mut PgConnection, column: &PgColumn) -> Result<String, sqlx::Error> {
+    const TYPES_WITH_MODIFIERS: [&str; 10] =
+        ["VARCHAR", "CHAR", "NUMERIC", "BIT", "VARBIT", "TIME", "TIMETZ", "TIMESTAMP", "TIMESTAMPTZ", "INTERVAL"];
+    let name = column.type_info().name();
+    let (Some(table), Some(number)) = (column.relation_id(), column.relation_attribute_no()) else {
+        return Ok(name.to_owned());
+    };
+    if !TYPES_WITH_MODIFIERS.contains(&name.trim_end_matches("[]")) {
+        return Ok(name.to_owned());
+    }
+    let read = format!(
+        "SELECT coalesce(substring(format_type(atttypid, atttypmod) FROM '[(].*[)]'), '') FROM pg_attribute \
+         WHERE attrelid = {} AND attnum = {number}",
+        table.0
+    );
+    Ok(format!("{name}{}", run(connection, &read).await?[0].try_get::<&str, _>(0)?))
 }
 
 /// Returns the reason why no index matches a query's `ON CONFLICT` clause. Only the planner looks for one.

@@ -229,3 +229,23 @@ async fn another_driver_can_send_messages_but_only_in_the_database_of_the_store(
     changes.recv().await.unwrap_err();
     assert_eq!(shop.effects().await, ["placed|1"]);
 }
+
+#[tokio::test]
+async fn full_backlog_refuses_every_kind_of_message() {
+    let shop = Shop::start(nodes(1).set("delivery.max_backlog", "2")).await;
+    let Senders { db, jobs, outbox, .. } = &shop.senders;
+    let call = || EffectsCall::record("late".to_owned(), 1);
+    let mut tx = db.begin().await.unwrap();
+    for _ in 0..2 {
+        jobs.enqueue_in(&mut tx, call().after(Duration::from_secs(3600))).unwrap();
+    }
+    tx.commit().await.unwrap();
+    let error = until("the backlog to be counted", async || match jobs.enqueue_in(&mut Messages::new(), call()) {
+        Ok(_) => Err("the job was accepted".to_owned()),
+        Err(error) => Ok(error),
+    })
+    .await;
+    assert!(error.message().contains("`delivery.max_backlog`"), "{error}");
+    jobs.enqueue_unique_in(&mut Messages::new(), call()).unwrap_err();
+    outbox.send(&mut Messages::new(), call()).unwrap_err();
+}

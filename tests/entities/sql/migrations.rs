@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::*;
 
-const CREATE: &str = "CREATE TABLE posts (id serial PRIMARY KEY, title text NOT NULL, views int, draft bool)";
+const CREATE: &str = "CREATE TABLE posts (id serial PRIMARY KEY, title varchar(10) NOT NULL, views int, draft bool)";
 const UNIQUE_TITLES: &str = "-- no-transaction\nCREATE UNIQUE INDEX CONCURRENTLY IF NOT EXISTS titles ON posts (title)";
 
 /// The files that `cargo sqlx prepare` would write for the first release, without the parts that Outpost doesn't read.
@@ -136,6 +136,7 @@ async fn migration_that_breaks_the_running_release_is_refused() {
         ("ALTER TABLE posts DROP CONSTRAINT posts_pkey", "constraint matching the ON CONFLICT specification"),
         ("DROP TABLE posts", "remove that in the next release"),
         ("ALTER TABLE posts ALTER views TYPE bigint", "the type of column \"views\" changes from INT4 to INT8"),
+        ("ALTER TABLE posts ALTER title TYPE varchar(20)", "changes from VARCHAR(10) to VARCHAR(20)"),
         ("ALTER TABLE posts ALTER id TYPE text", "operator does not exist: text = integer"),
         ("ALTER TABLE posts ADD author text NOT NULL", "no value for column \"author\" of \"posts\""),
         ("ALTER TABLE posts ALTER draft SET NOT NULL", "give the column a default"),

@@ -109,3 +109,20 @@ async fn program_that_uses_sql_says_how_to_get_a_database() {
     let error = orders::app().start(&ConfigSources::on_free_ports()).await.unwrap_err().to_string();
     assert!(error.contains("set `DATABASE_URL` to a PostgreSQL database, or run `outpost dev`"), "{error}");
 }
+
+#[tokio::test]
+async fn changed_result_type_fails_one_transaction_and_names_the_remedy() {
+    let database = Postgres::database().await;
+    let shop = Shop::on(nodes(1).set("store.url", &database.url()).set("sql.max_connections", "2"), database).await;
+    let mut connection = shop.senders.db.acquire().await.unwrap();
+    let mut read = async || -> outpost::Result<()> {
+        let mut transaction = connection.begin().await?;
+        sqlx::query("SELECT note FROM orders").fetch_all(&mut *transaction).await?;
+        Ok(transaction.commit().await?)
+    };
+    read().await.unwrap();
+    shop.database.sql("ALTER TABLE orders ALTER note TYPE varchar(20)").await;
+    let error = read().await.unwrap_err().to_string();
+    assert!(error.contains("cached plan must not change result type") && error.contains("`RECONNECT`"), "{error}");
+    read().await.unwrap();
+}

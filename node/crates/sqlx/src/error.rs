@@ -1,8 +1,15 @@
-//! The errors that keep a node from using the application's database.
+//! The errors that keep a node from using the application's database, and the remedies for those of its queries.
 
-use outpost_database::{migrate::MigrationError, text::describe};
+use std::error::Error;
+
+use outpost_call::context::refusal::RefusalType;
+use outpost_database::{
+    migrate::MigrationError,
+    text::{describe, remedy, server_error},
+};
 use outpost_module::StartError;
 use outpost_store::engine::StoreError;
+use tonic::Status;
 
 #[derive(Debug, thiserror::Error)]
 pub enum DatabaseError {
@@ -27,4 +34,13 @@ impl From<DatabaseError> for StartError {
     fn from(error: DatabaseError) -> Self {
         Self::Database(error.to_string())
     }
+}
+
+inventory::submit!(RefusalType(with_remedy));
+
+/// Converts the error of a query that a handler has returned with `?`, if its remedy is known.
+fn with_remedy(error: &(dyn Error + 'static)) -> Option<Status> {
+    let error = error.downcast_ref::<sqlx::Error>()?;
+    remedy(server_error(error)?)?;
+    Some(Status::internal(describe(error)))
 }
