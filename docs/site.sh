@@ -8,7 +8,7 @@ site=${CARGO_TARGET_DIR:-target}/site
 
 rm -rf "$site"
 mkdir -p "$site/src"
-git ls-files -co --exclude-standard | xargs cp --parents -t "$site/src"
+git ls-files -co --exclude-standard | xargs cp --parents --no-dereference -t "$site/src"
 cp docs/book.toml "$site"
 sed -E 's#\]\(#](docs/#; s#docs/\.\./##' docs/SUMMARY.md >"$site/src/SUMMARY.md"
 # The README links to the list of all pages, which mdBook shows only at the side.
