@@ -123,6 +123,6 @@ async fn changed_result_type_fails_one_transaction_and_names_the_remedy() {
     read().await.unwrap();
     shop.database.sql("ALTER TABLE orders ALTER note TYPE varchar(20)").await;
     let error = read().await.unwrap_err().to_string();
-    assert!(error.contains("cached plan must not change result type") && error.contains("`RECONNECT`"), "{error}");
+    assert!(error.contains("cached plan must not change result type; ") && error.contains("`RECONNECT`"), "{error}");
     read().await.unwrap();
 }

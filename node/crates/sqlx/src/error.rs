@@ -36,11 +36,13 @@ impl From<DatabaseError> for StartError {
     }
 }
 
-inventory::submit!(RefusalType(with_remedy));
+inventory::submit!(RefusalType(to_status));
 
-/// Converts the error of a query that a handler has returned with `?`, if its remedy is known.
-fn with_remedy(error: &(dyn Error + 'static)) -> Option<Status> {
-    let error = error.downcast_ref::<sqlx::Error>()?;
-    remedy(server_error(error)?)?;
-    Some(Status::internal(describe(error)))
+/// Converts the error of a query that a handler has returned with `?`.
+///
+/// In sqlx 0.9.1, its text would end in "at line N", which refers to the server's source rather than to the query.
+fn to_status(error: &(dyn Error + 'static)) -> Option<Status> {
+    let error = server_error(error.downcast_ref()?)?;
+    let advice = remedy(error).map(|remedy| format!("; {remedy}")).unwrap_or_default();
+    Some(Status::internal(format!("error returned from database: {}{advice}", error.message())))
 }
