@@ -15,6 +15,7 @@ ANCHOR = "outpost-cli"
 # The binaries in tests/ that cover a package. The other dependencies of the harness are covered by all of them.
 BINARIES = {
     "outpost-entity": ["entities"],
+    "outpost-live": ["entities"],
     "outpost-store": ["entities"],
     "outpost-sqlite": ["entities"],
     "outpost-postgres": ["entities"],

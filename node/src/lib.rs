@@ -139,6 +139,8 @@ pub use outpost_entity::{
     AsComponent, Collection, CollectionValue, Component, DeletionProgress, DetachedEntity, Entity, EntityState, Index,
     IndexValue, JobQueue, Outbox, Page, PrefixDeleter, Queries, Query, Topic, Transaction, Versions, WithServices,
 };
+#[cfg(feature = "axum")]
+pub use outpost_live::{Presence, PresenceGuard};
 pub use outpost_module::delivery::{
     cron::{Cron, ParseCronError},
     outcome::Outcome,
@@ -183,6 +185,8 @@ pub mod prelude {
     };
     #[cfg(feature = "sqlx")]
     pub use crate::{Db, Tx};
+    #[cfg(feature = "axum")]
+    pub use crate::{Presence, web::Live};
     pub use outpost_core::BoxError;
 }
 
@@ -205,6 +209,8 @@ pub mod web {
         },
         host::web::{Body, WebService},
     };
+    #[cfg(feature = "axum")]
+    pub use outpost_live::Live;
 }
 
 pub use outpost_core::{BoxError, config};

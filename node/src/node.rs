@@ -88,6 +88,8 @@ pub struct Node {
     store: Option<Arc<outpost_store::node_store::NodeStore>>,
     topics: Arc<BroadcastHub>,
     sockets: Arc<SocketTracker>,
+    #[cfg(feature = "axum")]
+    live: Arc<outpost_live::LiveNode>,
     jobs: Arc<JobRunner>,
     deliveries: RunningDeliveries,
     _abort_deliveries: DropGuard,
@@ -266,6 +268,8 @@ impl Node {
             // modules have not moved yet, so each socket keeps working until it is closed.
             sleep_until(port_closes).await;
         }
+        #[cfg(feature = "axum")]
+        self.live.begin_shutdown();
         self.sockets.close_gradually(MAX_SOCKET_CLOSING_TIME.min(self.settings.node.stop_timeout.get() / 4)).await;
         self.cluster.begin_shutdown();
         // Limit the handover to half of the timeout, so that a module that cannot move still leaves time for in-flight

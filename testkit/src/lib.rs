@@ -17,6 +17,7 @@
 //! - [`TestCluster`] can move modules, kill nodes, partition the network and [upgrade](TestCluster::upgrade) the
 //!   application. [`TestStore`] injects store failures and latency.
 //! - With the `sqlx` feature, `Setup::postgres` gives the test a migrated PostgreSQL database of its own.
+//! - [`LivePage`] follows a live page without a browser.
 //! - [`until`] and [`within`] wait for a condition, and panic with a descriptive message if they time out.
 //!
 //! The cluster consists of real nodes that communicate over loopback. Set `RUST_LOG=info` to see their logs.
@@ -26,6 +27,7 @@ mod data;
 #[cfg(feature = "sqlx")]
 mod database;
 mod http;
+mod live_page;
 mod network;
 mod pause;
 mod port;
@@ -37,6 +39,7 @@ pub mod view;
 mod wait;
 
 pub use cluster::TestCluster;
+pub use live_page::LivePage;
 pub use outpost_proto::admin::v1 as admin;
 pub use port::Port;
 pub use setup::{Setup, connection, nodes};

@@ -70,12 +70,17 @@ async fn exposed_metrics_match_their_documentation() {
             ctx.spawn("stalls", async { std::thread::sleep(Duration::from_millis(500)) });
             kinds()
         };
+        let site = async || {
+            let page = axum::routing::get(async |_: outpost::web::Live| axum::response::Html("live"));
+            Ok::<axum::Router, outpost::BoxError>(axum::Router::new().route("/", page))
+        };
         App::new("store", "1.0.0")
             .add(store::store::<Whole>(node))
             .add(keyed::counter(&Arc::default(), |it| it).state(StateClass::Durable))
             .add(Module::new("kinds", stalls).public().stateless())
             .add(Module::new("relay", relay).public().stateless())
             .add(Module::external::<outpost_tests::v1::EverywhereHandle>("outside").public())
+            .add(Module::web("site", site))
             .add(post::lone_source())
             .add(post::journal(&Arc::default()))
     };
@@ -87,6 +92,7 @@ async fn exposed_metrics_match_their_documentation() {
         .set_on("n1", "ingress.tls.key", files.key.to_str().unwrap())
         .start_each(program)
         .await;
+    cluster.open_page("n2", http::Request::get("/").body(()).unwrap()).await;
     let home = cluster.host_of("store").await;
     cluster.handle::<store::v1::StoreHandle>(&home).fill(FillRequest { bytes: 1 << 20 }).await.unwrap();
     cluster.move_module("store", &cluster.node_without("store").await).await;
@@ -132,7 +138,7 @@ async fn exposed_metrics_match_their_documentation() {
     for page in [&n1, &n2] {
         assert_eq!(
             page.labels("module"),
-            ["counter", "journal", "kinds", "outside", "relay", "source", "store"].into()
+            ["counter", "journal", "kinds", "outside", "relay", "site", "source", "store"].into()
         );
         assert!(page.labels("peer").is_subset(&["n1", "n2"].into()));
     }

@@ -288,7 +288,7 @@ async fn settings_are_printed_with_their_origins() {
     assert_eq!(line("ingress.listen"), pair("ingress.listen = \"127.0.0.1:0\"", "flag --listen"));
     assert_eq!(line("node.stop_timeout"), pair("node.stop_timeout = \"7s\"", "flag --set node.stop_timeout"));
     assert_eq!(line("log.filter"), pair("log.filter = \"warn\"", "environment variable OUTPOST_LOG__FILTER"));
-    assert_eq!(line("ingress.max_connections"), pair("ingress.max_connections = 10000", "default"));
+    assert_eq!(line("ingress.max_connections"), pair("ingress.max_connections = 12000", "default"));
 
     // The output is itself a valid configuration file.
     let path = format!("{}/printed-{}.toml", env!("CARGO_TARGET_TMPDIR"), std::process::id());

@@ -72,8 +72,8 @@ def open_tickets(ada, bob):
     ada.goto(SITE)
     ada.get_by_label("New ticket").fill("The printer is on fire")
     ada.get_by_role("button", name="Open ticket").click()
-    expect(ada.get_by_role("status")).to_have_text("Live")
-    bob.reload()
+    expect(ada.get_by_role("heading", name="The printer is on fire")).to_be_visible()
+    expect(bob.get_by_role("listitem").first).to_contain_text("The printer is on fire")
     expect(bob.get_by_role("listitem")).to_have_count(20)
     check_fits(bob)
     bob.get_by_role("link", name="Older tickets").click()
@@ -81,10 +81,15 @@ def open_tickets(ada, bob):
 
     step("a ticket shows who is viewing it, and its assignee updates live")
     bob.goto(ada.url)
-    expect(ada.locator("#viewers")).to_have_text("Ada, Bob")
+    expect(ada.locator("#viewers li")).to_have_count(2)
+    bob.get_by_label("Message").fill("Hel")
+    expect(ada.locator("#viewers")).to_contain_text("Bob is typing")
+    expect(ada.locator("#viewers")).not_to_contain_text("typing")
     ada.get_by_label("Assignee").select_option(label="Bob")
     expect(bob.get_by_label("Assignee").locator("option:checked")).to_have_text("Bob")
+    expect(bob.get_by_label("Message")).to_have_value("Hel")
     bob.goto(f"{SITE}/?filter=mine")
+    expect(ada.locator("#viewers li")).to_have_text(["Ada"])
     expect(bob.get_by_role("listitem")).to_have_count(1)
     bob.get_by_role("link", name="The printer is on fire").click()
     check_fits(bob)
@@ -121,6 +126,14 @@ def chat(dev, cli, ada, bob, pictures):
 
 
 def close_and_delete(ada, bob):
+    step("a ticket works without JavaScript")
+    plain = ada.context.browser.new_page(java_script_enabled=False, storage_state=ada.context.storage_state())
+    plain.goto(ada.url)
+    plain.get_by_label("Message").fill("No scripts here.")
+    plain.get_by_role("button", name="Send").click()
+    for page in [plain, bob]:
+        expect(page.locator("#messages p").last).to_have_text("No scripts here.")
+
     step("a closed ticket moves to another list")
     bob.get_by_label("Status").select_option("Closed")
     expect(ada.get_by_label("Status")).to_have_value("true")

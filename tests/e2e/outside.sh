@@ -49,6 +49,6 @@ cargo generate-lockfile --quiet
 echo "the project can also use SQLite through sqlx"
 
 cd "$home"
-for guide in queries sagas jobs tasks; do
+for guide in queries sagas jobs tasks live-pages; do
   python3 -B "$root/tests/e2e/tutorial.py" "$root/docs/$guide.md"
 done

@@ -3,7 +3,7 @@
 In a `console` block, a line starting with `$ ` is a command, a line starting with `> ` is typed into the first
 terminal, and `^C` interrupts that terminal. Any other line must appear in the output. A command must succeed unless its
 expected output starts with `error:`, and `curl -N` is interrupted at the end of the block. A `diff` block edits a file,
-and a `rust` or `proto` block creates the file named on its first line. An `sh` block needs Docker or Kubernetes, so only
+and a `rust`, `proto` or `sql` block creates the file named on its first line. An `sh` block needs Docker or Kubernetes, so only
 its syntax is checked.
 
 While the cluster is running, a background client increments a counter. No calls may fail before a node is killed, and
@@ -179,6 +179,9 @@ class Reader:
         Path(block.splitlines()[0].removeprefix("// ")).write_text(block)
 
     proto = rust
+
+    def sql(self, block):
+        Path(block.splitlines()[0].removeprefix("-- ")).write_text(block)
 
     def sh(self, block):
         subprocess.run(["bash", "-n"], input=block, text=True, check=True)

@@ -6,6 +6,7 @@ mod broadcast;
 mod histories;
 mod jobs;
 mod linear;
+mod live_pages;
 mod query_histories;
 mod rooms;
 mod saga_histories;

@@ -4,6 +4,7 @@
 
 pub mod adopted;
 pub mod authority;
+pub mod boards;
 pub mod chat;
 pub mod clients;
 pub mod closures;

@@ -46,6 +46,7 @@ fn pure_cores_do_no_io() {
         "node/crates/entity/src/versions.rs",
         "node/crates/module/src/delivery/attempts.rs",
         "node/crates/entity/src/delivery/events/lanes.rs",
+        "node/crates/live/src/presence/roster.rs",
         "node/crates/store/src/batch.rs",
         "node/crates/store/src/condition.rs",
         "node/crates/cluster/src/log/clocks/majority.rs",

@@ -131,6 +131,7 @@ pub(super) fn module(snapshot @ ClusterSnapshot { rates, .. }: &ClusterSnapshot,
         "nodes": explained.nodes,
         "events": explained.events,
         "supervised": rates.supervised.get(name),
+        "live_routes": rates.live_routes.get(name),
     })
 }
 

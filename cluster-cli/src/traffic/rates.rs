@@ -31,6 +31,8 @@ pub(crate) struct TrafficRates {
     pub(crate) sockets: BTreeMap<String, u64>,
     /// Supervision status of each module, with one entry for each node that reports on the module.
     pub(crate) supervised: BTreeMap<String, Vec<(String, SupervisedModule)>>,
+    /// The live routes of each module, by pattern.
+    pub(crate) live_routes: BTreeMap<String, BTreeMap<String, LiveRouteRates>>,
     /// Mean network time of remote calls to each module, in seconds.
     pub(crate) hops: BTreeMap<String, f64>,
     /// Time that calls spent waiting for capacity in each module's budget, in seconds of waiting per elapsed second.
@@ -39,6 +41,14 @@ pub(crate) struct TrafficRates {
     pub(crate) stored: BTreeMap<String, f64>,
     /// Modules that blocked a shared thread during the window.
     pub(crate) stalled: BTreeSet<String>,
+}
+
+/// The open pages of a live route on all nodes, and its renders per second.
+#[derive(Debug, Default, serde::Serialize)]
+pub(crate) struct LiveRouteRates {
+    open_pages: u64,
+    renders: f64,
+    failures: f64,
 }
 
 /// The calls made to a method by one caller on one node.
@@ -103,6 +113,7 @@ impl TrafficRates {
                 rates.stalled.extend(
                     (more(|it| it.stalls.iter().map(|stall| stall.total_ms).sum()) > 0).then(|| module.name.clone()),
                 );
+                rates.add_live_routes(old, module, window / 1e6);
                 rates.supervised.entry(module.name.clone()).or_default().push((node.name.clone(), module.clone()));
             }
         }
@@ -112,6 +123,17 @@ impl TrafficRates {
             Some((module.clone(), (sent.mean()? - served.get(&*module)?.mean()?).max(0.0)))
         };
         Self { hops: sent.into_iter().filter_map(hop).collect(), ..rates }
+    }
+
+    fn add_live_routes(&mut self, before: Option<&SupervisedModule>, after: &SupervisedModule, seconds: f64) {
+        for route in &after.live_routes {
+            let old = before.and_then(|module| module.live_routes.iter().find(|it| it.route == route.route));
+            let old = old.cloned().unwrap_or_default();
+            let rates = self.live_routes.entry(after.name.clone()).or_default().entry(route.route.clone()).or_default();
+            rates.open_pages += route.open_pages;
+            rates.renders += route.renders.saturating_sub(old.renders) as f64 / seconds;
+            rates.failures += route.failures.saturating_sub(old.failures) as f64 / seconds;
+        }
     }
 
     /// Groups flows by `key` and sums each group, skipping flows for which `key` returns `None`.

@@ -16,7 +16,7 @@ fn app() -> App {
     // Only other modules can call the counter. To let clients call it, add `.public_methods(["Get"])`.
     let counter = Module::entities("counter", || counter::Counter);
     App::new(env!("CARGO_PKG_NAME"), env!("CARGO_PKG_VERSION"))
-        .add(counter.readable_by(["site"]))
+        .add(counter)
         .add(Module::web("site", site::new))
 }
 

@@ -1,11 +1,11 @@
 //! A regular axum router that serves a page with a button.
 
 use axum::extract::State;
-use axum::response::{Html, Redirect, Response};
+use axum::response::{Html, Redirect};
 use axum::{Router, routing::get};
 use outpost::prelude::*;
 
-use crate::counter::{Count, CounterHandle};
+use crate::counter::CounterHandle;
 
 const NAME: &str = "clicks";
 
@@ -15,18 +15,16 @@ pub struct Site {
     ctx: Context,
     /// Calls the counter on whichever node hosts it.
     counter: CounterHandle,
-    counts: Queries<Count>,
 }
 
 /// Creates the module's router.
 pub async fn new(site: Site) -> Result<Router, BoxError> {
-    let router = Router::new()
-        .route("/", get(page).post(click))
-        .route("/live", get(live));
+    let router = Router::new().route("/", get(page).post(click));
     Ok(router.with_state(site))
 }
 
-async fn page(site: State<Site>) -> web::Result<Html<String>> {
+/// `Live` makes this run again whenever the count changes, and updates the open pages.
+async fn page(_: Live, site: State<Site>) -> web::Result<Html<String>> {
     let count = site.counter.get(NAME).await?;
     let page = include_str!("page.html")
         .replace("$CLICKS", &count.to_string())
@@ -37,9 +35,4 @@ async fn page(site: State<Site>) -> web::Result<Html<String>> {
 async fn click(site: State<Site>) -> web::Result<Redirect> {
     site.counter.add(NAME).await?;
     Ok(Redirect::to("/"))
-}
-
-/// Sends the count as a server-sent event whenever it changes.
-async fn live(site: State<Site>) -> Response {
-    web::sse(site.counts.watch(NAME))
 }

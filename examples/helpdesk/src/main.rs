@@ -1,6 +1,5 @@
 //! A multi-tenant help desk. See `README.md` for a tour.
 
-mod presence;
 mod providers;
 mod site;
 mod teams;
@@ -23,7 +22,6 @@ fn app() -> outpost::App {
         .add(users::module())
         .add(teams::module())
         .add(tickets::module())
-        .add(presence::module())
         .add(providers::module())
         .add(site::module())
 }

@@ -1,26 +1,31 @@
 //! The web pages. Handlers only use keys that start with the user's team, which keeps tenants apart.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use askama::Template;
 use axum::extract::{Extension, Form, Path, Request, State};
 use axum::middleware::{self, Next};
-use axum::response::{Html, IntoResponse, Json, Redirect, Response};
+use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::{Router, routing::get, routing::post};
 use axum_extra::extract::cookie::{Cookie, CookieJar, SameSite};
-use futures_util::{TryStreamExt as _, stream::select};
+use jiff::Timestamp;
 use outpost::{Caller, Key, Page, PrefixDeleter, Token, prelude::*, web::ConnectionInfo};
-use serde_json::json;
 use uuid::Uuid;
 
 use crate::tickets::{LISTS, MESSAGES};
 use crate::users::{EMAIL, SESSIONS, digest};
 use crate::{require, team_of, v1::*};
 
-#[derive(Clone)]
+/// How long someone is shown as typing after a keystroke. The page reports one every two seconds.
+const TYPING_TIME: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Dependencies)]
 struct Site {
     users: UsersHandle,
     teams: TeamsHandle,
     tickets: TicketsHandle,
-    presence: PresenceHandle,
+    viewers: Presence<Viewer>,
     all_users: Queries<User>,
     all_teams: Queries<Team>,
     all_tickets: Queries<Ticket>,
@@ -28,8 +33,7 @@ struct Site {
 }
 
 pub fn module() -> Module {
-    Module::web("site", async |users, teams, tickets, presence, all_users, all_teams, all_tickets, deleter| {
-        let site = Site { users, teams, tickets, presence, all_users, all_teams, all_tickets, deleter };
+    Module::web("site", async |site: Site| {
         let router: Router = Router::new()
             .route("/team/members", post(add_member))
             .route("/team/webhook", post(set_webhook))
@@ -37,8 +41,8 @@ pub fn module() -> Module {
             .route_layer(middleware::from_fn(only_owner))
             .route("/", get(list).post(open))
             .route("/tickets/{id}", get(ticket).post(update))
-            .route("/tickets/{id}/messages", get(live).post(reply))
-            .route("/tickets/{id}/viewers", post(ping))
+            .route("/tickets/{id}/messages", post(reply))
+            .route("/tickets/{id}/typing", post(typing))
             .route("/team", get(team))
             .route("/logout", post(log_out))
             .route_layer(middleware::from_fn_with_state(site.clone(), authenticate))
@@ -56,7 +60,13 @@ enum View {
     #[template(path = "list.html")]
     List { filter: String, page: Page<(Key, Ticket)> },
     #[template(path = "ticket.html")]
-    Ticket { ticket: Ticket, members: Page<(Key, User)> },
+    Ticket {
+        url: String,
+        ticket: Ticket,
+        messages: Page<(u64, Message)>,
+        members: Page<(Key, User)>,
+        viewers: BTreeMap<String, Viewer>,
+    },
     #[template(path = "team.html")]
     Team { team: Team, members: Page<(Key, User)>, is_owner: bool },
 }
@@ -65,6 +75,11 @@ impl View {
     fn html(&self) -> web::Result<Html<String>> {
         Ok(Html(self.render()?))
     }
+}
+
+fn format_time(millis: &u64) -> String {
+    let time = Timestamp::from_millisecond(millis.cast_signed()).unwrap_or_default();
+    time.strftime("%b %-d, %H:%M UTC").to_string()
 }
 
 /// Returns the key for `id` within the user's team.
@@ -88,9 +103,19 @@ async fn only_owner(request: Request, next: Next) -> web::Result<Response> {
     }
 }
 
+async fn create_user(site: &Site, account: Account) -> Result<(), Status> {
+    match site.users.create(account).await {
+        Ok(_) => Ok(()),
+        Err(error) if EMAIL.is_violated_by(&error) => {
+            Err(Status::already_exists("This email address already has an account."))
+        }
+        Err(error) => Err(error),
+    }
+}
+
 async fn sign_up(site: State<Site>, client: Extension<ConnectionInfo>, form: Form<Account>) -> web::Result<Response> {
     require(!form.team.is_empty(), "Enter a name for your team.")?;
-    site.users.create(Account { id: format!("{}/{}", Uuid::new_v4(), Uuid::new_v4()), ..form.0.clone() }).await?;
+    create_user(&site, Account { id: format!("{}/{}", Uuid::new_v4(), Uuid::new_v4()), ..form.0.clone() }).await?;
     log_in(site, client, form).await
 }
 
@@ -108,7 +133,11 @@ async fn log_out(site: State<Site>) -> web::Result<Redirect> {
     Ok(Redirect::to("/login"))
 }
 
-async fn list(site: State<Site>, Form(Params { filter, page, .. }): Form<Params>) -> web::Result<Html<String>> {
+async fn list(
+    _: Live,
+    site: State<Site>,
+    Form(Params { filter, page, .. }): Form<Params>,
+) -> web::Result<Html<String>> {
     let list = match filter.as_str() {
         "mine" => format!("{}/assigned", Token::current()?.subject()),
         "closed" => key("closed")?,
@@ -119,41 +148,62 @@ async fn list(site: State<Site>, Form(Params { filter, page, .. }): Form<Params>
 }
 
 async fn open(site: State<Site>, form: Form<Message>) -> web::Result<Redirect> {
-    let id = Uuid::new_v4().to_string();
-    reply(site, Path(id.clone()), form).await.map(|()| Redirect::to(&format!("/tickets/{id}")))
+    reply(site, Path(Uuid::new_v4().to_string()), form).await
 }
 
-async fn ticket(site: State<Site>, Path(id): Path<String>) -> web::Result<Html<String>> {
-    let ticket = site.all_tickets.get(&key(&id)?).await?.ok_or_else(|| Status::not_found("Ticket not found."))?;
-    View::Ticket { ticket, members: site.all_users.keys(&key("")?).await? }.html()
+async fn ticket(
+    live: Live,
+    site: State<Site>,
+    Path(id): Path<String>,
+    params: Form<Params>,
+) -> web::Result<Html<String>> {
+    let ticket = find_ticket(&site, &id).await?;
+    let me = Token::current()?;
+    live.join(&site.viewers, &ticket.id, me.subject(), &viewer(&me, false))?;
+    let messages = site.all_tickets.collection(MESSAGES, &ticket.id).descending().after(&params.page).await?;
+    let members = site.all_users.keys(&key("")?).await?;
+    let viewers = site.viewers.members(&ticket.id).await;
+    View::Ticket { url: ticket_url(&id), ticket, messages, members, viewers }.html()
 }
 
-async fn update(site: State<Site>, Path(id): Path<String>, form: Form<Ticket>) -> web::Result<()> {
-    Ok(site.tickets.update(Ticket { id: key(&id)?, ..form.0 }).await.map(drop)?)
+async fn find_ticket(site: &Site, id: &str) -> Result<Ticket, Status> {
+    site.all_tickets.get(&key(id)?).await?.ok_or_else(|| Status::not_found("Ticket not found."))
 }
 
-async fn reply(site: State<Site>, Path(id): Path<String>, form: Form<Message>) -> web::Result<()> {
-    Ok(site.tickets.post(Message { id: key(&id)?, ..form.0 }).await.map(drop)?)
+fn viewer(me: &Token, is_typing: bool) -> Viewer {
+    Viewer { name: me.claim("name").unwrap_or_default(), is_typing }
 }
 
-async fn live(site: State<Site>, Path(id): Path<String>, params: Form<Params>) -> web::Result<Response> {
-    let states = site.all_tickets.watch(&key(&id)?).map_ok(|ticket| json!({"ticket": ticket}));
-    let messages = site.all_tickets.follow(MESSAGES, &key(&id)?, Some(params.after));
-    Ok(web::sse(select(states, messages.map_ok(|(number, message)| json!({"number": number, "message": message})))))
+async fn typing(site: State<Site>, Path(id): Path<String>) -> web::Result<()> {
+    let ticket = find_ticket(&site, &id).await?;
+    let me = Token::current()?;
+    site.viewers.join(&ticket.id, me.subject(), &viewer(&me, true))?.keep_for(TYPING_TIME);
+    Ok(())
 }
 
-async fn ping(site: State<Site>, Path(id): Path<String>) -> web::Result<Json<Viewers>> {
-    Ok(Json(site.presence.ping(Ticket { id: key(&id)?, ..Ticket::default() }).await?.into_inner()))
+async fn update(site: State<Site>, Path(id): Path<String>, form: Form<Ticket>) -> web::Result<Redirect> {
+    site.tickets.update(Ticket { id: key(&id)?, ..form.0 }).await?;
+    Ok(Redirect::to(&ticket_url(&id)))
 }
 
-async fn team(site: State<Site>) -> web::Result<Html<String>> {
+async fn reply(site: State<Site>, Path(id): Path<String>, form: Form<Message>) -> web::Result<Redirect> {
+    site.tickets.post(Message { id: key(&id)?, ..form.0 }).await?;
+    Ok(Redirect::to(&ticket_url(&id)))
+}
+
+fn ticket_url(id: &str) -> String {
+    let Ok(id) = askama::filters::urlencode_strict(id);
+    format!("/tickets/{id}")
+}
+
+async fn team(_: Live, site: State<Site>) -> web::Result<Html<String>> {
     let team = site.all_teams.get(&key("")?).await?.unwrap_or_default();
     let is_owner = Token::current()?.claim("owner") == Some(true);
     View::Team { team, members: site.all_users.keys(&key("")?).await?, is_owner }.html()
 }
 
 async fn add_member(site: State<Site>, form: Form<Account>) -> web::Result<Redirect> {
-    site.users.create(Account { id: key(&Uuid::new_v4().to_string())?, team: String::new(), ..form.0 }).await?;
+    create_user(&site, Account { id: key(&Uuid::new_v4().to_string())?, team: String::new(), ..form.0 }).await?;
     Ok(Redirect::to("/team"))
 }
 

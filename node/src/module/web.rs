@@ -85,7 +85,11 @@ impl Module {
         }
         // `outpost_proto::describe` relies on this being the last service.
         self.services.push(service.clone());
-        let into_built = move |router| vec![BuiltService { service, local: local(router) }];
+        let into_built = move |router| {
+            #[cfg(feature = "axum")]
+            let router = outpost_live::LiveRouter::new(router);
+            vec![BuiltService { service, local: local(router) }]
+        };
         self.routes = Some(ErasedFactory::new(factory, requirements.config, into_built));
         self.require(requirements);
         self

@@ -1,6 +1,10 @@
 //! Subscribes to broadcasts from every other node in the cluster.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use outpost_call::{
     broadcast::{
@@ -8,9 +12,13 @@ use outpost_call::{
         hub::{BroadcastHub, ConnectAttempt},
     },
     link::Links,
+    supervision::{Problem, Supervisor},
 };
 use outpost_placement::State;
-use outpost_proto::id::NodeId;
+use outpost_proto::{
+    id::{ModuleName, NodeId},
+    shard::abbreviate,
+};
 use outpost_server::ClusterHandle;
 use tokio::time::sleep;
 use tokio_util::task::JoinMap;
@@ -21,10 +29,55 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// fixed interval, pings would dominate the CPU time and the traffic of a large cluster.
 const KEEPALIVE_INTERVAL_PER_PEER: Duration = Duration::from_millis(200);
 const MAX_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval between gaps while a peer's broadcasts cannot arrive.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Number of such gaps after which that is a problem. A peer that has crashed is normally evicted before then.
+const POLLS_UNTIL_PROBLEM: u32 = 4;
 
 /// Exchanges broadcast messages and gap notifications with other nodes. Never returns.
-pub(super) async fn run(hub: Arc<BroadcastHub>, view: ClusterHandle, links: Arc<Links>) {
-    tokio::join!(hub.announce_invalidations(), follow_all(Arc::clone(&hub), view, links));
+pub(super) async fn run(hub: Arc<BroadcastHub>, view: ClusterHandle, links: Arc<Links>, modules: Vec<Arc<Supervisor>>) {
+    tokio::join!(
+        hub.announce_invalidations(),
+        hub.repeat_gaps_after_crashes(),
+        follow_all(Arc::clone(&hub), view.clone(), links),
+        poll_while_cut_off(&hub, &view, &modules)
+    );
+}
+
+/// Makes subscribers read their state again periodically while a peer that hosts modules is unreachable. Never returns.
+async fn poll_while_cut_off(hub: &BroadcastHub, view: &ClusterHandle, modules: &[Arc<Supervisor>]) {
+    hub.wanted.cancelled().await;
+    let mut polls = BTreeMap::new();
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let state = Arc::clone(&view.log.state().borrow());
+        let mut cut_off = BTreeMap::new();
+        for node in state.nodes.keys() {
+            if *node != view.me && !hub.is_following(node) && hosts_modules(view, node) {
+                cut_off.insert(node.clone(), polls.get(node).map_or(1, |polls| polls + 1));
+            }
+        }
+        polls = cut_off;
+        if !polls.is_empty() {
+            hub.notify_gap();
+        }
+
+        let members = view.members.borrow();
+        let is_alive = |node| members.get(node).is_some_and(|member| member.alive);
+        let lasting = polls.iter().filter(|(node, polls)| **polls >= POLLS_UNTIL_PROBLEM && is_alive(*node));
+        let nodes = abbreviate(lasting.map(|(node, _)| node.as_str()));
+        let text = format!(
+            "cannot receive broadcasts from {nodes}, so live pages and watchers are up to {POLL_INTERVAL:?} late; check the \
+             network between these nodes"
+        );
+        for module in modules {
+            if nodes.is_empty() {
+                module.resolve_problem(Problem::Broadcasts, &ModuleName::node());
+            } else {
+                module.report_problem(Problem::Broadcasts, &ModuleName::node(), &text);
+            }
+        }
+    }
 }
 
 /// Runs a task for each peer in the cluster to receive its broadcasts. Never returns.
@@ -72,9 +125,10 @@ async fn follow_all(hub: Arc<BroadcastHub>, view: ClusterHandle, links: Arc<Link
     }
 }
 
-/// Returns the index of the most recent log entry that recorded a state loss.
-fn last_loss(state: &State) -> Option<u64> {
-    state.assignments.values().filter_map(|assignment| Some(assignment.lost.as_ref()?.index)).max()
+/// Returns the index of the most recent log entry that recorded a state loss, or a failover that may have lost commits.
+fn last_loss(state: &State) -> u64 {
+    let losses = state.assignments.values().filter_map(|assignment| Some(assignment.lost.as_ref()?.index));
+    losses.fold(state.store.changed_at, u64::max)
 }
 
 /// Receives broadcasts from a single peer, reconnecting whenever the stream ends. Never returns.

@@ -115,6 +115,8 @@ pub(super) async fn wire(
 
     startup.serve_store(&cluster);
     let jobs = startup.run_jobs(&cluster, &workload.runnables);
+    #[cfg(feature = "axum")]
+    let live = startup.serve_live_pages(&workload.runnables);
     let deps = startup.driver_deps(&cluster, resources);
     let state_check = StateCheck::new(&deps, &workload.runnables, settings.cluster.move_timeout.get());
     let stuck = startup.supervise(&cluster, workload.notices);
@@ -154,6 +156,8 @@ pub(super) async fn wire(
         store: storage.store,
         topics,
         sockets,
+        #[cfg(feature = "axum")]
+        live,
         jobs,
         _abort_deliveries: modules.deliveries.abort_on_drop(),
         deliveries: modules.deliveries,
@@ -421,6 +425,18 @@ impl<'a> Startup<'a> {
         runner
     }
 
+    #[cfg(feature = "axum")]
+    fn serve_live_pages(&mut self, runnables: &BTreeMap<ModuleName, ModuleRuntime>) -> Arc<outpost_live::LiveNode> {
+        let node = outpost_live::LiveNode::new(Arc::clone(&self.topics), self.runtimes.workers.handle().clone());
+        for module in runnables.values() {
+            let routes = Arc::clone(&module.supervisor.live_routes);
+            module.shared.insert(Arc::new(outpost_live::LiveModule { node: Arc::clone(&node), routes }));
+        }
+        let supervisors = runnables.values().map(|module| Arc::clone(&module.supervisor)).collect();
+        self.tasks.spawn(outpost_live::watch_renders(supervisors).boxed());
+        node
+    }
+
     fn driver_deps(&self, cluster: &Cluster, resources: Resources) -> DriverDeps {
         let Self { settings, modules, .. } = self;
         let max_state = settings.cluster.max_state_size.bytes();
@@ -503,7 +519,8 @@ impl<'a> Startup<'a> {
             topics: Arc::clone(&self.topics),
             sockets: Arc::clone(&self.sockets),
         });
-        let following = broadcast::run(Arc::clone(&self.topics), cluster.view.clone(), driver.links());
+        let supervisors = self.modules.info.modules.iter().map(|module| Arc::clone(&module.supervisor)).collect();
+        let following = broadcast::run(Arc::clone(&self.topics), cluster.view.clone(), driver.links(), supervisors);
         self.tasks.spawn_on(following.boxed(), workers.handle());
         // A standalone node has nowhere else to run a module that fails to start, so treat that as a startup failure.
         // The cause is almost always a misconfiguration.

@@ -5,6 +5,7 @@
 //! - `library`: the two exclusive modules, plus a module that covers every field type and HTTP rules
 //! - `resources`: resources, a custom command and worker modules
 //! - `desk`: a help desk made of Rust services
+//! - `boards`: live pages
 //! - `wallets`: the wallets example
 //! - `post`: an event publisher and two subscribers
 //! - `inventory` or `previous-inventory`: items with indexes and a collection, with or without the `tag` index
@@ -37,6 +38,7 @@ fn main() -> ExitCode {
         "library" => return outpost_tests::library::app(ScriptedService::default()).main(),
         "resources" => return outpost_tests::resources::app().main(),
         "post" => return outpost_tests::post::app(&Arc::default()).main(),
+        "boards" => return outpost_tests::boards::app(&Arc::default()).main(),
         "desk" => return outpost_tests::desk::app(&Default::default()).main(),
         "wallets" => return wallets::app().main(),
         "inventory" => return outpost_tests::inventory::app().main(),

@@ -1,4 +1,4 @@
-// The module page: latency, calls, deliveries, placement, supervision and events.
+// The module page: latency, calls, live pages, deliveries, placement, supervision and events.
 
 import { openMoveDialog } from "./move.js";
 import { bar, byName, count, events, statColumns, h, hosts, legend, link, problems, quiet, rate, seconds, state, table, time } from "./view.js";
@@ -65,6 +65,17 @@ function deliveries(all) {
   return rows.length > 0 && table(columns, rows);
 }
 
+function livePages(routes) {
+  const rows = Object.entries(routes).map(([route, it]) => ({ route, ...it }));
+  const columns = [
+    ["Route", (it) => it.route],
+    ["Open pages", (it) => it.open_pages, "number"],
+    ["Renders/s", (it) => rate(it.renders), "number"],
+    ["Failures/s", (it) => (it.failures > 0 ? state("failed", rate(it.failures)) : 0), "number"],
+  ];
+  return rows.length > 0 && table(columns, rows);
+}
+
 export function modulePage(data, matches) {
   const { name, kind, epoch, active_move: move, ...module } = data.module;
   const calls = (side) => data.calls.filter((it) => it[side] === name && matches(it.method));
@@ -78,6 +89,7 @@ export function modulePage(data, matches) {
     Object.entries({
       "Incoming calls": callTable("From", "from", calls("to")),
       "Outgoing calls": callTable("To", "to", calls("from")),
+      "Live pages": livePages(data.live_routes ?? {}),
       Deliveries: deliveries(data.supervised ?? []),
       Placement: placement(data, matches),
       Supervision: supervision(data.supervised ?? []),

@@ -22,6 +22,7 @@ pub mod open_transactions;
 pub mod origin;
 pub mod panics;
 pub mod pending_commit;
+pub mod reads;
 pub mod refusal;
 pub mod requester;
 pub mod trace;

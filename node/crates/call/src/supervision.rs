@@ -15,6 +15,7 @@
 mod escalation;
 mod history;
 mod lease_watch;
+mod live_routes;
 mod problems;
 mod rejection_watch;
 mod stalls;
@@ -23,6 +24,7 @@ mod supervisor;
 
 pub use history::{Incident, RunTimes, TaskState};
 pub use lease_watch::LeaseWatch;
+pub use live_routes::{LiveRoutes, RouteCounters};
 pub use problems::Problem;
 pub use rejection_watch::RejectionWatch;
 pub use stalls::{SAMPLE_INTERVAL, Stall, StallDetector};

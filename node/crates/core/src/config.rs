@@ -589,7 +589,7 @@ impl Default for IngressSettings {
             listen: ListenAddr::loopback(7000),
             allow_plaintext: false,
             tls: None,
-            max_connections: 10_000,
+            max_connections: 12_000,
             max_sockets: 10_000,
             max_concurrent_streams: 256,
             max_message_size: ByteSize::mebibytes(4),

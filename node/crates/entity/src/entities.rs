@@ -112,6 +112,7 @@ impl RuntimeParts {
             table,
             context: context.clone(),
             storage,
+            notices: crate::query::notices::open_topic(&topics),
             memory: context.shared.get_or_insert_with(|| NodeMemory::new(limits.memory)),
             idle: limits.idle_timeout.or(rows.is_some().then_some(DEFAULT_IDLE_TIMEOUT)),
             max_wait: limits.max_wait,

@@ -154,7 +154,7 @@ async fn write(
     let written = transaction.commit(DedupeRecords::default(), Vec::new()).await;
     // No method ran, so watchers haven't been notified. Do this even on error, since the write may still have been
     // committed.
-    topics.invalidate();
+    topics.invalidate(&[]);
     written?;
     // Evict the entity right away so that a large import doesn't fill up memory.
     entities.evict(&cell);

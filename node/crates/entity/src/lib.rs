@@ -57,6 +57,7 @@ pub use query::{
     Query,
     collection::{Collection, CollectionValue},
     index::Index,
+    notices::entity_changes,
     ordered::{AsComponent, Component, IndexValue},
     page::Page,
     queries::Queries,

@@ -7,7 +7,10 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
-use outpost_call::context::{error::CallError, pending_commit::PendingCommit};
+use outpost_call::{
+    broadcast::topic::BroadcastTopic,
+    context::{error::CallError, pending_commit::PendingCommit},
+};
 use outpost_core::BoxError;
 use outpost_module::{Context, state::snapshot::State};
 use outpost_proto::shard::Key;
@@ -35,6 +38,8 @@ pub(crate) struct EntityRuntime {
     pub(crate) context: Context,
     /// Backing storage, or `None` if the module is not durable.
     pub(crate) storage: Option<EntityStorage>,
+    /// The topic on which a module that is not durable announces its changes.
+    pub(crate) notices: Arc<BroadcastTopic>,
     /// Memory accounting shared by all of the module's shards on this node.
     pub(crate) memory: Arc<NodeMemory>,
     pub(crate) idle: Option<Duration>,

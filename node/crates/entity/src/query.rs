@@ -145,10 +145,37 @@ impl<I: Send + Sync + 'static, V> Query<I, V> {
         self
     }
 
+    /// Ends the page where the one that returned `token` ended, however many items it has by now.
+    ///
+    /// Use this to [`watch`](Query::watch) several pages of one list. With a limit instead, a new item would push another
+    /// one off its page, and the next page wouldn't start early enough to include it. An empty token has no effect.
+    ///
+    /// The page's [`next_token`](Page::next_token) is `token`, unless it has outgrown 1,000 items or 2 MiB.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use outpost::Queries;
+    /// # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+    /// # struct Ticket;
+    /// # async fn watch(tickets: &Queries<Ticket>) -> Result<(), tonic::Status> {
+    /// let list = tickets.keys("acme/").limit(20);
+    /// let boundary = list.clone().await?.next_token;
+    /// let first = list.clone().until(&boundary).watch();
+    /// let second = list.after(&boundary).watch();
+    /// # Ok(()) }
+    /// ```
+    pub fn until(mut self, token: &str) -> Self {
+        if let Ok(plan) = &mut self.plan {
+            token.clone_into(&mut plan.end_token);
+        }
+        self
+    }
+
     /// Counts the matching items, and stops once it has found `max`.
     ///
     /// Unless the query has a filter, the store counts them without reading their states. The cost still grows with the
-    /// result, so choose the largest number that you would display. The query's limit and page token are ignored.
+    /// result, so choose the largest number that you would display. The query's limit and page tokens are ignored.
     ///
     /// # Errors
     ///
@@ -184,7 +211,8 @@ impl<I: Send + Sync + 'static, V> Query<I, V> {
         let pages = stream::try_unfold(Some(first), |query| async move {
             let Some(query) = query else { return Ok::<_, Status>(None) };
             let Page { items, next_token } = query.clone().await?;
-            let next = if next_token.is_empty() { None } else { Some(query.after(&next_token)) };
+            let is_last = next_token.is_empty() || query.plan.as_ref().is_ok_and(|plan| plan.end_token == next_token);
+            let next = if is_last { None } else { Some(query.after(&next_token)) };
             Ok(Some((stream::iter(items).map(Ok), next)))
         });
         pages.try_flatten().boxed()

@@ -34,6 +34,7 @@ use tonic::Status;
 use crate::{
     erased::BoxedEntity,
     live::{EntityRuntime, EntityWriteGuard},
+    query::notices::announce_key,
     table::EntityCell,
 };
 use output_gate::{ChangeGroup, GroupRole};
@@ -168,6 +169,9 @@ impl<'a> EntityTransaction<'a> {
             }
             self.entities.table.changed(self.cell);
             *self.locked = Some(self.entity);
+            if self.entities.notices.has_any_listeners() {
+                announce_key(&self.entities.notices, self.entities.context.module().module(), &self.cell.key);
+            }
         } else if broadcasts.is_empty() {
             return self.roll_back().await.map(|()| true);
         } else if let Some(base) = self.entities.last_commit(self.cell) {

@@ -8,16 +8,17 @@ use std::{
     task::{Context as TaskContext, Poll},
 };
 
-use futures_util::{FutureExt as _, Stream, stream};
+use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
 use outpost_call::{
     broadcast::{
-        hub::{BroadcastHub, TopicSubscriber},
+        hub::{BroadcastHub, KEPT_KEY_LEN, TopicSubscriber},
         inbox::{Gap, Retention},
         topic::BroadcastTopic,
         watcher::{StateWatcher, typed},
     },
     context::{
         chain::{self, CommitOutcome},
+        reads::ReadLog,
         wire::Event,
     },
 };
@@ -36,8 +37,6 @@ use crate::{
 
 /// Maximum encoded size of a broadcast message, in bytes.
 const MAX_MESSAGE_SIZE: usize = 1 << 20;
-/// Maximum key length, in bytes. Longer keys are replaced by their hash, because keys may be supplied by clients.
-const MAX_KEY_LEN: usize = 256;
 
 /// A pub/sub topic that delivers messages to all current subscribers, on any node.
 ///
@@ -106,10 +105,12 @@ impl<M, E: MaybeRefusal> StateRead<M> for Result<M, ServiceError<E>> {
     }
 }
 
+/// Limits the size of a key, which may be supplied by a client.
 fn bounded_key(key: &(impl AsKey + ?Sized)) -> Key {
-    key.with_bytes(
-        |key| if key.len() > MAX_KEY_LEN { Key::new(&blake3::hash(key).as_bytes()[..]) } else { Key::new(key) },
-    )
+    key.with_bytes(|key| match key.split_at_checked(KEPT_KEY_LEN) {
+        Some((start, rest)) => Key::new(&[start, blake3::hash(rest).as_bytes()].concat()[..]),
+        None => Key::new(key),
+    })
 }
 
 impl<M: Event> Broadcast<M> {
@@ -211,6 +212,18 @@ impl<M: Event> Broadcast<M> {
         let subscriber = self.hub.subscribe(&self.topic, bounded_key(key), Retention::All);
         self.hub.sync().boxed().await;
         Subscription { subscriber, _messages: PhantomData }
+    }
+
+    /// Records that a live page has to be rendered again after each message or gap for `key`.
+    #[doc(hidden)]
+    pub fn record_read(&self, key: &(impl AsKey + ?Sized), reads: &ReadLog) {
+        let key = bounded_key(key);
+        let hub = Arc::clone(&self.hub);
+        let topic = Arc::clone(&self.topic);
+        reads.add(&[b"broadcast", self.topic.name.as_bytes(), key.clone().as_bytes()], move || {
+            let subscriber = hub.subscribe(&topic, key, Retention::Latest);
+            stream::poll_fn(move |cx| subscriber.poll(cx).map(|_| Some(()))).boxed()
+        });
     }
 
     /// Returns a stream that yields the current state of `key`, followed by the latest state after each change.

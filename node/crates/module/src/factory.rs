@@ -130,7 +130,7 @@ pub struct FactoryInputs {
     note = "a module factory can take generated handles (such as `CartHandle`), `outpost::Config<T>`, \
          `outpost::State<T>` where `T: Snapshot`, `outpost::Outbox<H>`, `outpost::Topic<M>`, \
          `outpost::JobQueue<H>`, `outpost::JobOutput<T>`, `outpost::Queries<T>`, `outpost::PrefixDeleter`, \
-         `outpost::Broadcast<M>`, `outpost::Db`, `outpost::Resource<T>`, `outpost::Context`, and structs that derive `outpost::Dependencies`",
+         `outpost::Broadcast<M>`, `outpost::Presence<T>`, `outpost::Db`, `outpost::Resource<T>`, `outpost::Context`, and structs that derive `outpost::Dependencies`",
     note = "the `T` of a `Config<T>` must implement `Clone`, `Serialize` and `Deserialize`",
     note = "the `M` of a `Topic<M>` or a `Broadcast<M>` must derive `outpost::Event`, or be a protobuf message",
     note = "a resource factory can take `Config<T>`, `Resource<T>` or `Metrics`, and a command can take `Resource<T>` or \

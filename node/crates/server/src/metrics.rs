@@ -16,6 +16,7 @@
 
 mod broadcast;
 mod kinds;
+mod live_pages;
 mod methods;
 mod page;
 mod store;
@@ -573,7 +574,9 @@ impl Collector for Telemetry {
         self.trust(&mut page)?;
         hosted(&mut page, &self.info.hosted_modules())?;
         self.shards(&mut page)?;
-        supervision::write(&mut page, &self.info.supervised())?;
+        let supervised = self.info.supervised();
+        supervision::write(&mut page, &supervised)?;
+        live_pages::write(&mut page, &supervised)?;
         let Some(joined) = self.joined.get() else { return Ok(()) };
         kinds::write(&mut page, &joined.view)?;
         joined.placement(&mut page)?;

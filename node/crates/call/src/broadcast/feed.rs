@@ -12,7 +12,7 @@ use outpost_proto::{
     },
     shard::Key,
 };
-use tokio::sync::watch;
+use tokio::sync::broadcast;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{backlog::OutboundQueue, hub::BroadcastHub, topic::Feed};
@@ -35,7 +35,7 @@ impl Topics for FeedService {
         let open = OpenFeed {
             hub: Arc::clone(&self.0),
             requests: request.into_inner(),
-            invalidations: self.0.invalidations.subscribe(),
+            invalidations: self.0.invalidations.announced.subscribe(),
             feed,
             keys: BTreeSet::new(),
         };
@@ -48,7 +48,7 @@ impl Topics for FeedService {
 struct OpenFeed {
     hub: Arc<BroadcastHub>,
     requests: Streaming<FollowRequest>,
-    invalidations: watch::Receiver<()>,
+    invalidations: broadcast::Receiver<BTreeSet<Vec<u8>>>,
     feed: Feed,
     keys: BTreeSet<(String, Key)>,
 }
@@ -58,7 +58,12 @@ impl OpenFeed {
         loop {
             tokio::select! {
                 items = self.feed.next() => return Some(FollowResponse { items: items? }),
-                Ok(()) = self.invalidations.changed() => self.feed.push(FeedItem { item: Some(Item::GapInAllKeys(true)) }),
+                prefixes = self.invalidations.recv() => {
+                    // The empty prefix stands for any that this feed has fallen too far behind to learn of.
+                    for prefix in prefixes.unwrap_or_else(|_| BTreeSet::from([Vec::new()])) {
+                        self.feed.push(FeedItem { item: Some(Item::GapInPrefix(prefix)) });
+                    }
+                }
                 request = self.requests.message() => {
                     // If the peer disconnects or sends a step that we don't recognize, end the stream.
                     for interest in request.ok()??.interests {

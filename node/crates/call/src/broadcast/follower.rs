@@ -27,7 +27,7 @@ use crate::{
 /// # Cancel safety
 /// Dropping the future closes the stream and notifies subscribers of the gap.
 pub async fn follow(hub: &BroadcastHub, link: Arc<Link>, mut attempt: Option<ConnectAttempt>) -> Result<(), Status> {
-    let source = Arc::new(FollowedPeer::default());
+    let source = Arc::new(FollowedPeer::new(link.node.clone()));
     let requests = stream::unfold(Arc::clone(&source), |source| async move {
         Some((FollowRequest { interests: source.interests.next().await? }, source))
     });
@@ -46,7 +46,7 @@ pub async fn follow(hub: &BroadcastHub, link: Arc<Link>, mut attempt: Option<Con
     // This sync is queued behind the keys that `add_source` just sent, so its acknowledgement covers all of them.
     let mut first = Some(source.request_sync());
     while let Some(response) = source.interests.closed.run_until_cancelled(responses.message()).await {
-        let Some(response) = response? else { break };
+        let Some(response) = response.inspect_err(|_| hub.on_broken_stream.notify_one())? else { break };
         for item in response.items.into_iter().filter_map(|item| item.item) {
             match item {
                 Item::Message(TopicMessage { to, message, sender }) => {
@@ -55,7 +55,7 @@ pub async fn follow(hub: &BroadcastHub, link: Arc<Link>, mut attempt: Option<Con
                     hub.enforce_limit();
                 }
                 Item::Gap(TopicKey { topic, key }) => hub.topic(&topic).receive(&Key::new(&key), None, None),
-                Item::GapInAllKeys(_) => hub.notify_gap(),
+                Item::GapInPrefix(prefix) => hub.notify_gap_in(&prefix),
                 Item::Synced(number) => {
                     // The peer has only now registered all of our keys, so we may have missed anything it published
                     // earlier.

@@ -1,17 +1,23 @@
 //! The per-node registry of broadcast topics and publishing peers.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
 
-use outpost_proto::{cluster::v1::interest::Step, shard::Key};
+use outpost_proto::{cluster::v1::interest::Step, id::NodeId, shard::Key};
 use parking_lot::Mutex;
 use tokio::{
-    sync::{Notify, OnceCell, watch},
+    sync::{Notify, OnceCell, broadcast, watch},
     time::{Instant, sleep, timeout, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    inbox::{Retention, SubscriberInbox},
+    inbox::{Gap, Retention, SubscriberInbox},
     shared_read::{ReadPacer, ReadRole},
     source::FollowedPeer,
     topic::BroadcastTopic,
@@ -25,6 +31,11 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum interval between invalidation announcements. This coalesces the bursts of changes caused by an import.
 const INVALIDATION_INTERVAL: Duration = Duration::from_secs(1);
+/// The delays between the gaps that follow a peer's crash.
+const GAP_REPEAT_DELAYS: &[Duration] =
+    &[Duration::from_secs(5), Duration::from_secs(10), Duration::from_secs(15), Duration::from_secs(30)];
+/// Number of bytes at the start of a key that are kept as they are. The rest of a longer key is replaced by a hash.
+pub const KEPT_KEY_LEN: usize = 256;
 
 /// The broadcast topics on this node.
 ///
@@ -37,9 +48,9 @@ pub struct BroadcastHub {
     /// Held while evicting slow subscribers, so that only one eviction pass runs at a time.
     evicting: Mutex<()>,
     read_pacer: ReadPacer,
-    invalidated: Notify,
-    /// Signals every outgoing feed to notify its peer that messages may have been missed for all keys.
-    pub(super) invalidations: watch::Sender<()>,
+    pub(super) invalidations: Invalidations,
+    /// Notified when the stream from a peer fails, as opposed to being closed by it.
+    pub(super) on_broken_stream: Notify,
     /// Cancelled by the first call to [`BroadcastHub::connect`]. The node does not follow any peers before then.
     pub wanted: CancellationToken,
     /// Has one receiver for each [`ConnectAttempt`].
@@ -48,6 +59,21 @@ pub struct BroadcastHub {
     connected: OnceCell<()>,
     /// Cancelled on shutdown, which closes all outgoing feeds.
     pub closed: CancellationToken,
+}
+
+/// The key prefixes whose state has changed on this node without a broadcast.
+#[derive(Debug)]
+pub(super) struct Invalidations {
+    pending: Mutex<BTreeSet<Vec<u8>>>,
+    added: Notify,
+    /// Passes the prefixes to every outgoing feed.
+    pub(super) announced: broadcast::Sender<BTreeSet<Vec<u8>>>,
+}
+
+impl Default for Invalidations {
+    fn default() -> Self {
+        Self { pending: Mutex::default(), added: Notify::new(), announced: broadcast::Sender::new(16) }
+    }
 }
 
 /// Makes [`BroadcastHub::connect`] wait until this guard is dropped.
@@ -144,26 +170,50 @@ impl BroadcastHub {
 
     /// Notifies all local subscribers of a gap.
     pub fn notify_gap(&self) {
+        self.notify_gap_in(&[]);
+    }
+
+    /// Notifies the local subscribers of all keys that start with `prefix` of a gap.
+    pub(super) fn notify_gap_in(&self, prefix: &[u8]) {
         for topic in self.topics() {
-            topic.notify_gap();
+            topic.notify_gap(prefix);
         }
     }
 
     /// Signals that state on this node changed without a corresponding broadcast.
     ///
-    /// Only the application knows which topics and keys depend on that state, so every subscriber in the cluster will
-    /// be notified of a gap.
-    pub fn invalidate(&self) {
-        self.invalidated.notify_one();
+    /// Only the application knows which topics depend on that state, so the subscribers of all keys in the cluster that
+    /// start with `prefix` will be notified of a gap.
+    pub fn invalidate(&self, prefix: &[u8]) {
+        self.invalidations.pending.lock().insert(prefix[..prefix.len().min(KEPT_KEY_LEN)].to_vec());
+        self.invalidations.added.notify_one();
     }
 
     /// Runs the task that sends the gap notifications requested by [`BroadcastHub::invalidate`]. Never returns.
     pub async fn announce_invalidations(&self) {
         loop {
-            self.invalidated.notified().await;
-            self.invalidations.send_replace(());
-            self.notify_gap();
+            self.invalidations.added.notified().await;
+            let prefixes = mem::take(&mut *self.invalidations.pending.lock());
+            for prefix in &prefixes {
+                self.notify_gap_in(prefix);
+            }
+            // This only fails if no peer follows this node.
+            let _ = self.invalidations.announced.send(prefixes);
             sleep(INVALIDATION_INTERVAL).await;
+        }
+    }
+
+    /// Repeats the gap that a peer's crash has caused a few times. Never returns.
+    ///
+    /// The database may still be working on a commit of that peer, which nobody is going to announce.
+    pub async fn repeat_gaps_after_crashes(&self) {
+        let mut delays = [].iter();
+        loop {
+            let delay = delays.next();
+            tokio::select! {
+                () = self.on_broken_stream.notified() => delays = GAP_REPEAT_DELAYS.iter(),
+                () = sleep(delay.copied().unwrap_or_default()), if delay.is_some() => self.notify_gap(),
+            }
         }
     }
 
@@ -200,6 +250,11 @@ impl BroadcastHub {
         }
     }
 
+    /// Returns `true` if this node is receiving the broadcasts of `node`.
+    pub fn is_following(&self, node: &NodeId) -> bool {
+        self.sources.lock().iter().any(|source| source.node == *node)
+    }
+
     /// Registers a peer and sends it all current subscriptions. Later changes are sent as they happen.
     pub(super) fn add_source(&self, source: &Arc<FollowedPeer>) {
         // Register first so that no concurrent subscription is missed. The peer ignores duplicates.
@@ -219,6 +274,11 @@ impl BroadcastHub {
 }
 
 impl TopicSubscriber {
+    /// Polls the inbox. A closure that calls this captures the whole subscriber, which keeps it subscribed.
+    pub fn poll(&self, cx: &Context<'_>) -> Poll<Result<ErasedMessage, Gap>> {
+        self.inbox.poll(cx)
+    }
+
     pub(super) fn hub(&self) -> &BroadcastHub {
         &self.hub
     }

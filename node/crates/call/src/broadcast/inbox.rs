@@ -22,9 +22,10 @@ const IDLE_CAPACITY: usize = 16;
 /// A gap can occur for any of the following reasons:
 ///
 /// - The subscriber fell too far behind. The limits are 1,024 unread messages per subscriber and 64 MiB per node.
-/// - A connection between two nodes was lost or established.
+/// - A connection between two nodes was lost or established. While it is down, there is a gap every five seconds.
 /// - The outcome of the sender's commit is unknown.
-/// - State changed without a message being sent, for example during an import or a restore.
+/// - State changed without a message being sent, for example during an import or a restore. The deletion of a key
+///   prefix only affects the subscribers of keys with that prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("subscriber may have missed broadcast messages")]
 #[non_exhaustive]

@@ -1,13 +1,17 @@
 //! Per-peer state for an incoming broadcast stream: pending subscription changes and sync progress.
 
-use outpost_proto::cluster::v1::{Interest, interest::Step};
+use outpost_proto::{
+    cluster::v1::{Interest, interest::Step},
+    id::NodeId,
+};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::backlog::OutboundQueue;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct FollowedPeer {
+    pub(super) node: NodeId,
     pub(super) interests: OutboundQueue<Interest>,
     syncs: Mutex<SyncCounters>,
     /// Sequence number of the last sync that the peer acknowledged.
@@ -24,6 +28,10 @@ struct SyncCounters {
 }
 
 impl FollowedPeer {
+    pub(super) fn new(node: NodeId) -> Self {
+        Self { node, interests: OutboundQueue::default(), syncs: Mutex::default(), synced: watch::Sender::new(0) }
+    }
+
     pub(super) fn send_interest(&self, step: Step) {
         self.interests.push(Interest { step: Some(step) });
     }
@@ -62,7 +70,7 @@ mod tests {
 
     #[tokio::test]
     async fn concurrent_syncs_coalesce_into_next_request() {
-        let source = FollowedPeer::default();
+        let source = FollowedPeer::new(NodeId::parse("peer").unwrap());
         assert_eq!([source.request_sync(), source.request_sync(), source.request_sync()], [1, 2, 2]);
         assert_eq!(sent(&source).await, [Step::Sync(1)]);
         source.confirm(1);

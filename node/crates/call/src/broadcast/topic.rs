@@ -4,7 +4,10 @@ use std::{
     collections::{HashMap, hash_map::Entry},
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{
+            AtomicBool, AtomicU64,
+            Ordering::{Relaxed, SeqCst},
+        },
     },
 };
 
@@ -33,6 +36,8 @@ pub struct BroadcastTopic {
     /// Decoder for messages received from peers. Set when a local module first opens the topic.
     pub(super) decode: OnceLock<fn(Bytes) -> Option<ErasedMessage>>,
     keys: Mutex<HashMap<Key, KeyListeners>>,
+    /// Whether `keys` has any entries, so that a sender can skip its lock.
+    has_keys: AtomicBool,
     unread: Arc<UnreadTracker>,
     pub stats: TopicStats,
 }
@@ -53,6 +58,8 @@ struct KeyListeners {
     /// Sender of the most recently delivered message.
     last: Option<TopicSender>,
     read: SharedRead,
+    /// The message that a peer receives as soon as it subscribes.
+    retained: Option<Box<Item>>,
 }
 
 /// Returns `true` if `sender` is a previous owner of keys that now belong to `last`.
@@ -69,6 +76,7 @@ impl BroadcastTopic {
             name: name.to_owned(),
             decode: OnceLock::new(),
             keys: Mutex::default(),
+            has_keys: AtomicBool::new(false),
             unread: Arc::clone(unread),
             stats: TopicStats::default(),
         }
@@ -83,8 +91,9 @@ impl BroadcastTopic {
         self.keys.lock().contains_key(key)
     }
 
+    #[inline]
     pub fn has_any_listeners(&self) -> bool {
-        !self.keys.lock().is_empty()
+        self.has_keys.load(SeqCst)
     }
 
     /// Publishes a message from this node. The message is encoded at most once, and only if a peer is subscribed.
@@ -109,6 +118,19 @@ impl BroadcastTopic {
         self.deliver(listeners, Ok(Arc::new(message)), bytes, sender);
     }
 
+    /// Sends a message to the peers that subscribe to `key`, and to those that do so later, like MQTT's retained messages.
+    ///
+    /// The message is kept until it is replaced, or until the key has no subscriber on this node.
+    pub fn send_retained(&self, key: &Key, message: Bytes) {
+        self.stats.sent.fetch_add(1, Relaxed);
+        if let Some(listeners) = self.keys.lock().get_mut(key) {
+            let item = Item::Message(TopicMessage { to: Some(self.address(key)), message, sender: None });
+            listeners.forward(&item);
+            self.stats.forwarded.fetch_add(listeners.feeds.len() as u64, Relaxed);
+            listeners.retained = Some(Box::new(item));
+        }
+    }
+
     /// Notifies the key's subscribers on all nodes that they missed a message from this node.
     pub fn send_gap(&self, key: &Key) {
         if let Some(listeners) = self.keys.lock().get_mut(key) {
@@ -127,10 +149,12 @@ impl BroadcastTopic {
         }
     }
 
-    /// Notifies all local subscribers of a gap.
-    pub(super) fn notify_gap(&self) {
-        for listeners in self.keys.lock().values_mut() {
-            self.deliver(listeners, Err(Gap), 0, None);
+    /// Notifies the local subscribers of all keys that start with `prefix` of a gap.
+    pub(super) fn notify_gap(&self, prefix: &[u8]) {
+        for (key, listeners) in self.keys.lock().iter_mut() {
+            if key.as_bytes().starts_with(prefix) {
+                self.deliver(listeners, Err(Gap), 0, None);
+            }
         }
     }
 
@@ -171,6 +195,7 @@ impl BroadcastTopic {
     pub(super) fn add_inbox(&self, key: &Key, inbox: Arc<SubscriberInbox>, first: impl FnOnce(TopicKey)) -> usize {
         self.stats.subscribers.fetch_add(1, Relaxed);
         let mut keys = self.keys.lock();
+        self.has_keys.store(true, SeqCst);
         let listeners = keys.entry(key.clone()).or_default();
         if listeners.inboxes.is_empty() {
             first(self.address(key));
@@ -184,6 +209,7 @@ impl BroadcastTopic {
         self.edit(key, |listeners| {
             listeners.inboxes.remove(number);
             if listeners.inboxes.is_empty() {
+                listeners.retained = None;
                 last(self.address(key));
             }
         });
@@ -217,7 +243,13 @@ impl BroadcastTopic {
     }
 
     pub(super) fn add_feed(&self, key: &Key, feed: &Feed) {
-        self.keys.lock().entry(key.clone()).or_default().feeds.push(Arc::clone(feed));
+        let mut keys = self.keys.lock();
+        self.has_keys.store(true, SeqCst);
+        let listeners = keys.entry(key.clone()).or_default();
+        listeners.feeds.push(Arc::clone(feed));
+        if let Some(retained) = &listeners.retained {
+            feed.push(FeedItem { item: Some(Item::clone(retained)) });
+        }
     }
 
     pub(super) fn remove_feed(&self, key: &Key, feed: &Feed) {
@@ -231,6 +263,7 @@ impl BroadcastTopic {
         change(entry.get_mut());
         if entry.get().inboxes.is_empty() && entry.get().feeds.is_empty() {
             entry.remove();
+            self.has_keys.store(!keys.is_empty(), SeqCst);
         }
     }
 }

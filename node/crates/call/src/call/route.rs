@@ -49,6 +49,7 @@ use crate::{
         message::{AnyMessage, PREFIX},
         open_transactions,
         origin::CallOrigin,
+        reads::ReadLog,
         trace::{TRACEPARENT, Trace},
         wire::{Decode, Encode},
     },
@@ -141,6 +142,9 @@ impl Route {
         key.ok_or_else(|| key_field::fault(field, "is missing"))?.with_bytes(|key| {
             key_field::check(field, key)?;
             self.slot.module_info().hot_keys.count(key);
+            if let Some(reads) = ReadLog::current() {
+                reads.add_entity(&self.slot.module_info().name, key);
+            }
             Ok(ShardSlot(self.slot.shard_of(key.key_hash())))
         })
     }

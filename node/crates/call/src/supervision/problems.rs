@@ -27,6 +27,8 @@ pub enum Problem {
     StoreUnreachable,
     /// The application's connection pool cannot provide a connection.
     Pool,
+    /// The node cannot receive broadcasts from a peer that is running.
+    Broadcasts,
     /// Store operations are failing for some entity keys.
     Store,
     /// An entity's stored reminders cannot be decoded.
@@ -41,6 +43,8 @@ pub enum Problem {
     DeadLetters,
     /// Deliveries are overdue, failing repeatedly, or piling up.
     Backlog,
+    /// Most renders of a live route are failing.
+    LivePages,
     /// An entity is close to its size limit, or an update exceeded the limit.
     LargeEntity,
     /// The module is failing its health checks and is not allowed to restart.
@@ -57,6 +61,7 @@ impl Problem {
         Self::Fence,
         Self::StoreUnreachable,
         Self::Pool,
+        Self::Broadcasts,
         Self::Store,
         Self::CorruptEntity,
         Self::Index,
@@ -64,6 +69,7 @@ impl Problem {
         Self::Deletion,
         Self::DeadLetters,
         Self::Backlog,
+        Self::LivePages,
         Self::LargeEntity,
         Self::Health,
         Self::IndexBuild,
@@ -73,10 +79,12 @@ impl Problem {
     /// The problems that concern stored data or load, rather than the ability of a node to run the module.
     pub const DATA: &[Self] = &[
         Self::Pool,
+        Self::Broadcasts,
         Self::Index,
         Self::Deletion,
         Self::DeadLetters,
         Self::Backlog,
+        Self::LivePages,
         Self::LargeEntity,
         Self::IndexBuild,
         Self::StoreGrowth,
@@ -89,6 +97,7 @@ impl Problem {
             Self::Fence => "fence",
             Self::StoreUnreachable => "store-unreachable",
             Self::Pool => "connection-pool",
+            Self::Broadcasts => "broadcasts",
             Self::Store => "store",
             Self::CorruptEntity => "corrupt-entity",
             Self::Index => "index",
@@ -96,6 +105,7 @@ impl Problem {
             Self::Deletion => "deletion",
             Self::DeadLetters => "dead-letters",
             Self::Backlog => "backlog",
+            Self::LivePages => "live-pages",
             Self::LargeEntity => "large-entity",
             Self::Health => "health",
             Self::IndexBuild => "index-build",
@@ -105,7 +115,16 @@ impl Problem {
 
     /// Returns `false` if all of a module's shards report the same text, because they share the store and its indexes.
     fn is_specific_to_shard(self) -> bool {
-        !matches!(self, Self::StoreUnreachable | Self::Pool | Self::StoreGrowth | Self::IndexBuild | Self::Query)
+        !matches!(
+            self,
+            Self::StoreUnreachable
+                | Self::Pool
+                | Self::Broadcasts
+                | Self::StoreGrowth
+                | Self::IndexBuild
+                | Self::Query
+                | Self::LivePages
+        )
     }
 
     /// Returns the bit that represents this kind in [`ActiveProblems::mask`].

@@ -29,6 +29,7 @@ use super::{
     Incident, Problem, Stall, TaskState,
     escalation::{Escalation, Tick},
     history::{IncidentHistory, times, truncate_message},
+    live_routes::LiveRoutes,
     problems::ActiveProblems,
     starts::FactoryStats,
 };
@@ -72,6 +73,7 @@ pub struct Supervisor {
     pub driver: Arc<Notify>,
     started_at: Instant,
     job_backlogs: OnceLock<JobBacklogs>,
+    pub live_routes: Arc<LiveRoutes>,
 }
 
 /// Returns the backlogs of a module's jobs, which belong to the node rather than to one of the module's instances.
@@ -149,6 +151,7 @@ impl Supervisor {
             driver,
             started_at: Instant::now(),
             job_backlogs: OnceLock::new(),
+            live_routes: Arc::default(),
         })
     }
 
@@ -649,6 +652,7 @@ impl Supervisor {
             rejected: self.info.observer.metrics.over_budget.load(Ordering::Relaxed),
             shed: self.info.observer.metrics.shed.load(Ordering::Relaxed),
             backlogs: admin::Backlog::merged(backlogs),
+            live_routes: self.live_routes.report(),
             problems: record.problems.report(self.class.is_some()),
             ..record.history.report()
         }

@@ -37,6 +37,15 @@ pub fn tcp_socket(address: SocketAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
+/// Limits how much data waits in the kernel for a slow client, so that a stream can still replace it with newer data.
+///
+/// This is only an optimization, so it does nothing where it isn't supported.
+pub fn limit_unsent_data(stream: &TcpStream) {
+    #[cfg(all(target_os = "linux", not(outpost_simulation)))]
+    let _ = socket2::SockRef::from(stream).set_tcp_notsent_lowat(128 << 10);
+    let _ = stream;
+}
+
 /// Returns `true` if the kernel supports IPv6 sockets, whether or not any interface has an IPv6 address.
 pub(crate) fn has_ipv6() -> bool {
     std::net::UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok()

@@ -210,7 +210,7 @@ impl EntityRuntime {
         let deleted = join_all(deletes).await;
         // No method ran, so the application's own watchers have not been notified.
         if deleted.iter().any(Result::is_ok) {
-            storage.model.hub().invalidate();
+            storage.model.hub().invalidate(prefix);
         }
         let result: Result<(), BoxError> = deleted.into_iter().collect();
         // If hooks hang, the rest of the attempt can take hours, so don't wait for its end to report this.

@@ -18,7 +18,7 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use outpost_core::util::Backoff;
-use outpost_store::range_read::{RangeRead, RangeSource};
+use outpost_store::range_read::RangeRead;
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -81,7 +81,7 @@ impl<I: Send + Sync + 'static> LiveQuery<I> {
         let filters: Vec<usize> = plan.filters.iter().map(RowFilter::id).collect();
         // The key must include everything that affects the page, including how its rows are decoded.
         let decoding = (TypeId::of::<I>(), plan.versions_id);
-        let variant = format!("{decoding:?} {from:?} {to:?} {filters:?} {limit} {}", plan.token);
+        let variant = format!("{decoding:?} {from:?} {to:?} {filters:?} {limit} {} {}", plan.token, plan.end_token);
         let key = [plan.identity(), variant.into_bytes()].concat();
         let mut queries = model.live_queries.lock();
         if let Some(Ok(query)) = queries.get(&key).and_then(Weak::upgrade).map(Arc::downcast) {
@@ -159,12 +159,7 @@ async fn refresh<I>(
 /// Waits for a notice that can affect `page`.
 async fn wait_for_change(listener: &ChangeListener, page: Option<&EncodedPage>) {
     while let Some(notice) = listener.recv().await {
-        let Some(EncodedPage { covered, .. }) = page else { return };
-        let is_affected = match covered.source {
-            RangeSource::Index { .. } => covered.contains(&notice.entry),
-            RangeSource::Collection { .. } => true,
-        };
-        if is_affected {
+        if page.is_none_or(|page| notice.affects(&page.covered, &page.owners)) {
             return;
         }
     }

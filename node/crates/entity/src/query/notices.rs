@@ -4,14 +4,22 @@
 //! save it the trip if it can prove that it has missed nothing. A lost notice is always followed by a gap or a *resync*:
 //! a shard announces one when it starts serving, and after it has resolved a commit with an unknown outcome.
 
-use std::{future::poll_fn, sync::Arc, task::Poll};
+use std::{
+    future::poll_fn,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
 
 use bytes::Bytes;
-use outpost_call::broadcast::{
-    hub::{BroadcastHub, TopicSubscriber},
-    inbox::Retention,
-    topic::BroadcastTopic,
-    watcher::typed,
+use futures_util::{StreamExt as _, stream};
+use outpost_call::{
+    broadcast::{
+        hub::{BroadcastHub, TopicSubscriber},
+        inbox::Retention,
+        topic::BroadcastTopic,
+        watcher::typed,
+    },
+    context::reads::Changes,
 };
 use outpost_proto::shard::{AsKey as _, HashRange, Key};
 use outpost_store::{
@@ -43,9 +51,9 @@ pub(super) struct ChangeNotice {
     /// The first and last hash of the keys that a resync applies to.
     #[prost(uint32, repeated, tag = "4")]
     resync: Vec<u32>,
-    /// Whether the resync only applies to indexes over rows.
-    #[prost(bool, tag = "5")]
-    is_for_row_indexes: bool,
+    /// The key of an entity whose rows were all discarded, along with their index entries.
+    #[prost(bytes = "vec", optional, tag = "5")]
+    discarded_rows_of: Option<Vec<u8>>,
 }
 
 /// Reports that rows of a collection were written.
@@ -70,6 +78,18 @@ pub(super) struct AppendedRow {
     pub(crate) json: Bytes,
 }
 
+impl ChangeNotice {
+    /// Returns `true` if the change can affect a read of `range`. For an index over rows, `owners` are the entities whose
+    /// rows the read has found.
+    pub(super) fn affects(&self, range: &RangeRead, owners: &[Key]) -> bool {
+        match (&self.discarded_rows_of, &range.source) {
+            (Some(key), _) => owners.iter().any(|owner| owner.as_bytes() == key),
+            (None, RangeSource::Index { .. }) => range.contains(&self.entry),
+            (None, RangeSource::Collection { .. }) => true,
+        }
+    }
+}
+
 impl prost::Name for ChangeNotice {
     const NAME: &str = "ChangeNotice";
     const PACKAGE: &str = "outpost.entity";
@@ -87,6 +107,12 @@ fn channel(module: &str, parts: &[&[u8]]) -> Key {
 /// Returns the channel for an index. If `first` is not empty, it only covers values with that first component.
 fn index_channel(module: &str, index: &str, first: &[u8]) -> Key {
     channel(module, &[index.as_bytes(), first])
+}
+
+/// Returns the channel for all keys with the same first segment as `key`, which is usually a tenant.
+fn segment_channel(module: &str, key: &[u8]) -> Option<Key> {
+    let end = key.iter().position(|byte| *byte == b'/')?;
+    Some(channel(module, &[KEY_INDEX.as_bytes(), &key[..end], b"/"]))
 }
 
 fn collections_channel(module: &str, key: &Key) -> Key {
@@ -112,7 +138,10 @@ impl EntityModel {
         let CommittedChange { change, before, after, .. } = committed;
         let key = &change.key;
         send_entry(&topic, &index_channel(&self.module, KEY_INDEX, &[]), key.as_bytes());
-        send_entry(&topic, &index_channel(&self.module, KEY_INDEX, key.as_bytes()), key.as_bytes());
+        if let Some(channel) = segment_channel(&self.module, key.as_bytes()) {
+            send_entry(&topic, &channel, key.as_bytes());
+        }
+        announce_key(&topic, &self.module, key);
         let removed = before.values.iter().filter(|value| !after.contains(value));
         for value in after.values.iter().chain(removed) {
             let entry = value.entry(key);
@@ -123,9 +152,9 @@ impl EntityModel {
             send_entry(&topic, &index_channel(&self.module, name, &[]), entry);
             send_entry(&topic, &index_channel(&self.module, name, first_component(entry)), entry);
         }
-        // Discarding all rows doesn't read their entries, so any index over them may have changed anywhere.
+        // Discarding all rows doesn't read their entries, so each reader has to check whether it has seen any of them.
         if change.collections.is_new_id && before.has_entry_lists {
-            let notice = ChangeNotice { is_for_row_indexes: true, ..ChangeNotice::default() };
+            let notice = ChangeNotice { discarded_rows_of: Some(key.as_bytes().to_vec()), ..ChangeNotice::default() };
             topic.send(&channel(&self.module, &[]), notice, None);
         }
         if change.collections.is_new_id || !change.collections.rows.is_empty() {
@@ -145,6 +174,21 @@ impl EntityModel {
             topic.send(&channel(&self.module, &[]), notice, None);
         }
     }
+}
+
+pub(crate) fn open_topic(hub: &BroadcastHub) -> Arc<BroadcastTopic> {
+    hub.open::<ChangeNotice>()
+}
+
+/// Notifies the readers of a single entity, which doesn't have to be durable.
+pub(crate) fn announce_key(topic: &BroadcastTopic, module: &str, key: &Key) {
+    send_entry(topic, &index_channel(module, KEY_INDEX, key.as_bytes()), key.as_bytes());
+}
+
+/// Returns a stream that yields whenever an entity may have changed.
+pub fn entity_changes(hub: &Arc<BroadcastHub>, module: &str, key: &Key) -> Changes {
+    let channel = index_channel(module, KEY_INDEX, key.as_bytes());
+    ChangeListener::on(hub, module, channel, Some(key.key_hash().into()), false).into_changes(|_| true)
 }
 
 fn send_entry(topic: &BroadcastTopic, channel: &Key, entry: &[u8]) {
@@ -187,7 +231,7 @@ fn collections_notice(committed: &CommittedChange<'_>) -> ChangeNotice {
 pub(super) struct ChangeListener {
     changes: TopicSubscriber,
     resyncs: TopicSubscriber,
-    /// The hash of the entity whose collection is read, or `None` for an index.
+    /// The hash of the only entity that is read, or `None` for an index.
     hash: Option<u32>,
     is_row_index: bool,
 }
@@ -197,12 +241,14 @@ impl ChangeListener {
     ///
     /// Call [`BroadcastHub::sync`] before reading from the store.
     pub(crate) fn new(hub: &Arc<BroadcastHub>, read: &RangeRead, prefix: &[u8]) -> Self {
-        let topic = hub.open::<ChangeNotice>();
         let mut hash = None;
         let changes = match &read.source {
             // A watcher of one entity must not be woken by the changes to all others.
             RangeSource::Index { .. } if read.name == KEY_INDEX && read.to.strip_suffix(&[0]) == Some(&read.from) => {
                 index_channel(&read.module, KEY_INDEX, &read.from)
+            }
+            RangeSource::Index { .. } if read.name == KEY_INDEX => {
+                segment_channel(&read.module, &read.from).unwrap_or_else(|| index_channel(&read.module, KEY_INDEX, &[]))
             }
             RangeSource::Index { .. } => index_channel(&read.module, read.name, first_component(prefix)),
             RangeSource::Collection { key } => {
@@ -210,30 +256,48 @@ impl ChangeListener {
                 collections_channel(&read.module, key)
             }
         };
+        Self::on(hub, &read.module, changes, hash, read.is_row_index())
+    }
+
+    fn on(hub: &Arc<BroadcastHub>, module: &str, changes: Key, hash: Option<u32>, is_row_index: bool) -> Self {
+        let topic = open_topic(hub);
         Self {
             changes: hub.subscribe(&topic, changes, Retention::All),
-            resyncs: hub.subscribe(&topic, channel(&read.module, &[]), Retention::All),
+            resyncs: hub.subscribe(&topic, channel(module, &[]), Retention::All),
             hash,
-            is_row_index: read.is_row_index(),
+            is_row_index,
         }
     }
 
     /// Waits for the next notice. Returns `None` if changes may have been missed. This method is cancel safe.
     pub(crate) async fn recv(&self) -> Option<Arc<ChangeNotice>> {
-        poll_fn(|cx| {
-            while let Poll::Ready(message) = self.resyncs.inbox.poll(cx) {
-                let resync = message.and_then(typed::<ChangeNotice>);
-                if resync.as_ref().is_ok_and(|notice| notice.is_for_row_indexes) && !self.is_row_index {
-                    continue;
+        poll_fn(|cx| self.poll_recv(cx)).await
+    }
+
+    fn poll_recv(&self, cx: &Context<'_>) -> Poll<Option<Arc<ChangeNotice>>> {
+        while let Poll::Ready(message) = self.resyncs.poll(cx) {
+            let Ok(notice) = message.and_then(typed::<ChangeNotice>) else { return Poll::Ready(None) };
+            if notice.discarded_rows_of.is_some() {
+                if self.is_row_index {
+                    return Poll::Ready(Some(notice));
                 }
-                match (resync.as_ref().map(|notice| &notice.resync[..]), self.hash) {
-                    (Ok(&[first, last]), Some(hash)) if !(first..=last).contains(&hash) => {}
-                    _ => return Poll::Ready(None),
-                }
+                continue;
             }
-            self.changes.inbox.poll(cx).map(|message| message.and_then(typed).ok())
-        })
-        .await
+            match (&notice.resync[..], self.hash) {
+                (&[first, last], Some(hash)) if !(first..=last).contains(&hash) => {}
+                _ => return Poll::Ready(None),
+            }
+        }
+        self.changes.poll(cx).map(|message| message.and_then(typed).ok())
+    }
+
+    /// Returns a stream that yields for each relevant notice, and whenever changes may have been missed.
+    pub(super) fn into_changes(self, is_relevant: impl Fn(&ChangeNotice) -> bool + Send + 'static) -> Changes {
+        let changes = stream::poll_fn(move |cx| {
+            while ready!(self.poll_recv(cx)).is_some_and(|notice| !is_relevant(&notice)) {}
+            Poll::Ready(Some(()))
+        });
+        changes.boxed()
     }
 
     /// Discards the notices that have arrived, because a read is about to see their changes.

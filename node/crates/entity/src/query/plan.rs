@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
 
-use outpost_call::context::chain;
+use outpost_call::context::{chain, reads::ReadLog};
 use outpost_core::util::Backoff;
 use outpost_proto::shard::Key;
 use outpost_store::{
@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     filter::{RowFilter, SkippedRows},
+    notices::ChangeListener,
     ordered::{END, MAX_VALUE_LEN, Part},
     page_token::{PageCursor, TokenKey},
 };
@@ -37,6 +38,8 @@ pub(crate) struct QueryPlan {
     /// The encoded components that all values must start with.
     pub(crate) prefix: Vec<u8>,
     pub(crate) token: String,
+    /// The token of the page after this one, if its end is fixed.
+    pub(crate) end_token: String,
     /// The bytes that all entries start with. A token stays valid if only the range within this scope changes.
     token_scope: Vec<u8>,
     /// The conditions that a row in the range must also meet.
@@ -57,6 +60,8 @@ pub(crate) struct EncodedPage {
     pub(crate) next_token: String,
     /// The range of entries that determine the contents of the page.
     pub(super) covered: RangeRead,
+    /// For an index over rows, the entities that the rows in that range belong to.
+    pub(super) owners: Vec<Key>,
     pub(crate) skipped: SkippedRows,
 }
 
@@ -77,6 +82,7 @@ impl QueryPlan {
             read,
             prefix: Vec::new(),
             token: String::new(),
+            end_token: String::new(),
             token_scope: Vec::new(),
             filters: Vec::new(),
             versions_id: 0,
@@ -188,13 +194,43 @@ impl QueryPlan {
 
     /// Reads one page. This method is cancel safe.
     pub(crate) async fn fetch(&self) -> Result<EncodedPage, QueryError> {
-        let limit = self.read.limit;
+        let page = self.read_page().await;
+        self.record_read(page.as_ref().map_or(&[], |page| &page.owners));
+        page
+    }
+
+    /// If a live page is being rendered, makes it depend on the query's whole range.
+    fn record_read(&self, owners: &[Key]) {
+        let (Some(reads), Some(model)) = (ReadLog::current(), &self.model) else { return };
+        let identity = self.identity();
+        let mut name = vec![b"query", &identity[..], &self.read.from, &self.read.to];
+        name.extend(owners.iter().map(Key::as_bytes));
+        let hub = Arc::clone(model.hub());
+        let range = self.read.clone();
+        let prefix = self.prefix.clone();
+        let owners = owners.to_vec();
+        reads.add(&name, move || {
+            ChangeListener::new(&hub, &range, &prefix).into_changes(move |notice| notice.affects(&range, &owners))
+        });
+    }
+
+    async fn read_page(&self) -> Result<EncodedPage, QueryError> {
+        let mut limit = self.read.limit;
         let mut covered = self.read.clone();
         let mut id = None;
         if !self.token.is_empty() {
             let cursor = self.token_key()?.open(&self.token).ok_or(QueryError::InvalidToken)?;
             covered.skip_past(&cursor.entry);
             id = cursor.id;
+        }
+        if !self.end_token.is_empty() {
+            let cursor = self.token_key()?.open(&self.end_token).ok_or(QueryError::InvalidToken)?;
+            let mut shortened = covered.clone();
+            shortened.stop_at(&cursor.entry);
+            covered.from = covered.from.max(shortened.from);
+            covered.to = covered.to.min(shortened.to);
+            id = id.or(cursor.id);
+            limit = MAX_LIMIT as usize;
         }
         // One extra row tells us whether another page follows.
         let mut remaining = RangeRead { limit: limit + 1 + self.pending.len().min(limit), ..covered.clone() };
@@ -235,14 +271,20 @@ impl QueryPlan {
         }
 
         has_more |= rows.len() > limit;
-        let mut next_token = String::new();
+        let mut next_token = self.end_token.clone();
         if has_more && let Some(last) = rows.last() {
             covered.stop_at(&last.entry);
             let entry = rows[rows.len().min(limit) - 1].entry.clone();
             next_token = self.token_key()?.seal(&PageCursor { id, entry });
         }
+        let mut owners = Vec::new();
+        if self.read.is_row_index() {
+            owners.extend(rows.iter().map(|row| row.key.clone()));
+            owners.sort();
+            owners.dedup();
+        }
         rows.truncate(limit);
-        Ok(EncodedPage { rows, next_token, covered, skipped })
+        Ok(EncodedPage { rows, next_token, covered, owners, skipped })
     }
 
     fn matches(&self, row: &RangeRow) -> Result<bool, QueryError> {
@@ -257,12 +299,14 @@ impl QueryPlan {
     /// Counts up to `max` items in the range. This method is cancel safe.
     pub(crate) async fn count(mut self, max: u32) -> Result<u32, QueryError> {
         if self.pending.is_empty() && self.filters.is_empty() && !self.read.is_row_index() {
+            self.record_read(&[]);
             let read = RangeRead { limit: max as usize, is_count: true, ..self.read.clone() };
             return Ok(self.read_stored(&read).await?.count);
         }
         // The store's count would ignore filters and pending writes, and include the rows of deleted entities.
         self.set_limit(max);
         self.token.clear();
+        self.end_token.clear();
         let mut count: u32 = 0;
         loop {
             let page = self.fetch().await?;

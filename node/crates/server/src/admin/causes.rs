@@ -122,6 +122,7 @@ impl CauseKey {
             "" => Self::text(&symptom.text),
             kind if kind == Problem::StoreUnreachable.kind() => Self::StoreOutage,
             kind if kind == Problem::StoreGrowth.kind() => Self::StoreGrowth,
+            kind if kind == Problem::Broadcasts.kind() => Self::text(&symptom.text),
             // Each node can be stuck on a different index or entity, and the operator has to fix all of them.
             kind if kind == Problem::Index.kind() => Self::text(&symptom.text),
             kind => Self::kind(module.module(), kind),

@@ -24,7 +24,7 @@ use outpost_call::{
 use outpost_core::{
     config::IngressSettings,
     executor::{CoalescedWrites, ConnectionTask, MovableStream, Relocation, StreamExecutor},
-    machine::{Runtimes, TcpStream},
+    machine::{Runtimes, TcpStream, net},
     util::LogThrottle,
 };
 use outpost_security::{Acceptor, ConnectionLifetime, RemoteEnd};
@@ -124,6 +124,7 @@ impl ConnectionContext {
         if stream.set_nodelay(true).is_err() {
             return;
         }
+        net::limit_unsent_data(&stream);
         let relocation = self.runtimes.clone().map(Relocation::new);
         let stream = MovableStream::new(stream, relocation.clone());
         let streams = StreamExecutor::following(relocation.clone());

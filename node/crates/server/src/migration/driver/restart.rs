@@ -164,7 +164,7 @@ impl ModuleDriver {
                 self.open(module, id, opened);
                 // The new instance may have loaded different state without notifying watchers, so force them to resync.
                 if has_state {
-                    self.deps.topics.invalidate();
+                    self.deps.topics.invalidate(&[]);
                 }
                 return supervisor.module_restarted(module);
             }
