@@ -28,9 +28,9 @@ async fn follow_moves_and_splits(tune: Tune, register: Register) {
     split(&cluster, "counter", 3).await.unwrap();
     wait_serving(&cluster, "counter", |it| it.shards.len() == 3).await;
     cluster.move_module("counter", "n1").await;
-    // Right after the move, the one reminder in the list can be a short one, with `ada`'s shard still missing.
+    // The list is not a snapshot, so while short reminders are firing, its rows and its total can disagree.
     let list = wait_for_deliveries(&cluster, "counter", |list| {
-        list.total == 1 && list.deliveries.iter().any(|delivery| delivery.key == "ada")
+        list.total == 1 && list.deliveries.iter().map(|delivery| &delivery.key).eq(["ada"])
     });
     let left = &list.await.deliveries[0];
     assert_eq!([&left.key, &left.name, &left.method], ["ada", "later", "/keyed.v1.Counter/Add"]);
