@@ -164,9 +164,8 @@ async fn type_of(connection: &mut PgConnection, column: &PgColumn) -> Result<Str
     const TYPES_WITH_MODIFIERS: [&str; 10] =
         ["VARCHAR", "CHAR", "NUMERIC", "BIT", "VARBIT", "TIME", "TIMETZ", "TIMESTAMP", "TIMESTAMPTZ", "INTERVAL"];
     let name = column.type_info().name();
-    let (Some(table), Some(number)) = (column.relation_id(), column.relation_attribute_no()) else {
-        return Ok(name.to_owned());
-    };
+    let Some(table) = column.relation_id() else { return Ok(name.to_owned()) };
+    let Some(number) = column.relation_attribute_no() else { return Ok(name.to_owned()) };
     if !TYPES_WITH_MODIFIERS.contains(&name.trim_end_matches("[]")) {
         return Ok(name.to_owned());
     }

@@ -45,7 +45,7 @@ pub struct Live {
     render: Option<Arc<RenderNotes>>,
 }
 
-/// What the handler of one render has said about its page.
+/// The reads and page settings that the handler of one render has recorded.
 #[derive(Debug)]
 pub(crate) struct RenderNotes {
     pub(crate) reads: Arc<ReadLog>,

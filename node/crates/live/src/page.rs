@@ -21,7 +21,7 @@ use crate::{
 
 /// Minimum interval between two renders for one viewer. Changes that arrive in the meantime share the next one.
 const VIEWER_INTERVAL: Duration = Duration::from_millis(50);
-/// The same for a shared page, whose renders cost each viewer much less.
+/// Minimum interval between two renders of a shared page, which cost each viewer much less.
 const SHARED_INTERVAL: Duration = Duration::from_millis(3);
 /// The rate to which a large page is slowed down, in bytes per second.
 const BYTES_PER_SECOND: f64 = 256.0 * 1024.0;

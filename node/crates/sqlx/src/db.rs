@@ -74,7 +74,7 @@ impl Db {
 
     /// Returns the underlying pool, for code that takes a [`PgPool`].
     ///
-    /// Where you can, keep the `Db` instead of a clone of its pool. Both follow a failover, but only the `Db` gets new
+    /// Prefer keeping the `Db` to keeping a clone of its pool. Both follow a failover, but only the `Db` gets new
     /// connections in place of those that are still waiting for the old server.
     #[must_use]
     pub fn pool(&self) -> &PgPool {

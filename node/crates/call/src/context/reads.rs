@@ -74,7 +74,7 @@ impl ReadLog {
     }
 }
 
-/// Hashes a name that consists of several parts.
+/// Hashes a name that consists of several parts. The result must never change, since the streams of jobs are stored under it.
 pub fn id_of(name: &[&[u8]]) -> ReadId {
     let mut hasher = blake3::Hasher::new();
     for part in name {

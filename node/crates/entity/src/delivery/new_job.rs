@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use outpost_call::context::reads::id_of;
 use outpost_module::{
     Context,
     jobs::{description::JobId, runner::JobRunner},
@@ -10,10 +11,7 @@ use outpost_module::{
 use outpost_proto::shard::Key;
 use outpost_store::{
     batch::EntityChange,
-    jobs::{
-        row::{JobPayload, NewJob},
-        streams::StreamId,
-    },
+    jobs::row::{JobPayload, NewJob},
 };
 use tonic::Status;
 
@@ -99,7 +97,7 @@ pub(super) fn add_to_sql(
         let mut order = JobOrder::Unordered;
         if !is_unordered && let Some(key) = key {
             let receiver = runner.routes.module_of(&job.queue).as_bytes();
-            order = JobOrder::Ordered(stream_id(&[job.sender.as_bytes(), key.as_bytes(), receiver, &job.receiver_key]));
+            order = JobOrder::Ordered(id_of(&[job.sender.as_bytes(), key.as_bytes(), receiver, &job.receiver_key]));
         }
         jobs.push((job, order));
     }
@@ -108,17 +106,7 @@ pub(super) fn add_to_sql(
 
 /// Returns the order of a job that is only needed once among those with the same method and request.
 pub(super) fn unique_order(job: &NewJob) -> JobOrder {
-    JobOrder::Unique(stream_id(&[job.queue.as_bytes(), &job.payload.request]))
-}
-
-fn stream_id(parts: &[&[u8]]) -> StreamId {
-    let mut hasher = blake3::Hasher::new();
-    for part in parts {
-        hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
-    }
-    let mut stream = StreamId::default();
-    hasher.finalize_xof().fill(&mut stream);
-    stream
+    JobOrder::Unique(id_of(&[job.queue.as_bytes(), &job.payload.request]))
 }
 
 /// Moves the jobs and cancellations among an entity's calls into its change, and returns the calls for its outbox.

@@ -201,7 +201,8 @@ impl QueryPlan {
 
     /// If a live page is being rendered, makes it depend on the query's whole range.
     fn record_read(&self, owners: &[Key]) {
-        let (Some(reads), Some(model)) = (ReadLog::current(), &self.model) else { return };
+        let Some(reads) = ReadLog::current() else { return };
+        let Some(model) = &self.model else { return };
         let identity = self.identity();
         let mut name = vec![b"query", &identity[..], &self.read.from, &self.read.to];
         name.extend(owners.iter().map(Key::as_bytes));

@@ -95,7 +95,7 @@ pub(super) fn preflight(request: &Request<Body>) -> Option<Request<Body>> {
 
 /// Returns `true` if the response to a [`preflight`] allows the request.
 ///
-/// As in a browser, a request with cookies needs a response that names its origin and allows credentials.
+/// A request with cookies needs a response that names its origin and allows credentials, as it would in a browser.
 pub(super) fn is_allowed_by(request: &HeaderMap, preflight_response: &HeaderMap) -> bool {
     let Some(allowed) = preflight_response.get(header::ACCESS_CONTROL_ALLOW_ORIGIN) else { return false };
     let is_named = request.get(header::ORIGIN) == Some(allowed);
