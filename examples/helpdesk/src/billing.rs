@@ -23,13 +23,14 @@ use crate::payments::{CardToken, Charge, ChargeId, PaymentsCall, PaymentsHandle}
 use subscription::SubscriptionState;
 
 const REVIEW_DELAY: Duration = Duration::from_hours(24);
+/// No table stores the card token, but the arguments of two jobs do, so delete those early.
+const CARD_RETENTION: Duration = Duration::from_mins(1);
 
 pub fn module() -> Module {
-    // No table stores the card token, but this job's arguments do, so delete the job early.
-    let charges = Queue::of::<BillingChargeArgs>().retention(Duration::from_mins(1));
     Module::service("billing", |billing: Billing| billing)
         .schema("billing", outpost::migrate!("migrations/billing"))
-        .queue(charges)
+        .queue(Queue::of::<BillingOnTeamCreatedArgs>().retention(CARD_RETENTION))
+        .queue(Queue::of::<BillingChargeArgs>().retention(CARD_RETENTION))
         .routes(page::router)
         .at("/billing")
 }

@@ -1,8 +1,12 @@
 //! The `passwords` module. Hashing is slow by design, so it runs on a thread of its own.
 
-use argon2::{Argon2, PasswordHasher as _, PasswordVerifier as _};
+use argon2::{Argon2, Params, PasswordHasher as _, PasswordVerifier as _};
 use outpost::Budget;
 use outpost::prelude::*;
+
+/// Memory for one hash in a single pass, as OWASP recommends. Blocks over 32 MiB also go back to
+/// the operating system, while glibc lets those of the default size pile up.
+const MEMORY_KIB: u32 = 46 * 1024;
 
 pub fn module() -> Module {
     Module::service("passwords", || Passwords).budget(Budget::new().threads(1))
@@ -14,7 +18,8 @@ struct Passwords;
 impl Passwords {
     #[idempotent]
     pub async fn hash(&self, password: String) -> outpost::Result<String> {
-        let hash = Argon2::default().hash_password(password.as_bytes())?;
+        let params = Params::new(MEMORY_KIB, 1, 1, None)?;
+        let hash = Argon2::from(params).hash_password(password.as_bytes())?;
         Ok(hash.to_string())
     }
 

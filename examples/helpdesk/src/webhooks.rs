@@ -16,6 +16,8 @@ use crate::tickets::TicketUpdated;
 const DEADLINE: Duration = Duration::from_hours(1);
 /// How long all webhooks to a host wait after it has responded with `429 Too Many Requests`.
 const THROTTLE_DELAY: Duration = Duration::from_mins(1);
+/// Every change to a ticket leaves two finished jobs, which would otherwise be kept for a day.
+const RETENTION: Duration = Duration::from_mins(10);
 
 pub fn module() -> Module {
     // The limits hold for the whole cluster, and hosts take turns.
@@ -28,10 +30,12 @@ pub fn module() -> Module {
         .backoff(Duration::from_secs(5), Duration::from_mins(10))
         // The deadline comes first, so a broken endpoint leaves no dead letters.
         .max_attempts(100)
-        .retention(Duration::from_mins(10));
+        .retention(RETENTION);
+    let events = Queue::of::<WebhooksOnTicketUpdatedArgs>().retention(RETENTION);
     Module::service("webhooks", Webhooks::new)
         .schema("webhooks", outpost::migrate!("migrations/webhooks"))
         .queue(deliveries)
+        .queue(events)
         .routes(page::router)
         .at("/webhooks")
 }
