@@ -81,8 +81,8 @@ pub(super) async fn wire(
     let services = modules::services(&app, &program);
     let name = cluster_name(&app, &configuration.settings);
     let mut credentials = NodeCredentials::load(&configuration.settings, name, services, app.switch.clone())?;
-    let export = Some(OtelEnv(&configuration.otel)).filter(|variables| variables.export()).map(ExporterConfig::new);
-    let export = export.transpose().map_err(|error| StartError::Traces(error.to_string()))?;
+    let export = ExporterConfig::from_env(OtelEnv(&configuration.otel));
+    let export = export.map_err(|error| StartError::Traces(error.to_string()))?;
     let storage = StorageBackends::new(&app, &configuration)?;
     let listeners = NodeListeners::bind(&configuration).await?;
     let Configuration { settings, modules: configs, resources: resource_configs, .. } = configuration;

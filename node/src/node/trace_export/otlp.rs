@@ -108,13 +108,16 @@ pub(crate) struct ExporterConfig {
 }
 
 impl ExporterConfig {
-    /// Validates the environment variables and builds the exporter.
+    /// Validates the environment variables and builds the exporter, if they enable export.
     ///
     /// The connection is bound to the current runtime and is established when the first span is exported.
     ///
     /// # Errors
     /// Returns an error if a variable has an invalid value.
-    pub(crate) fn new(variables: OtelEnv<'_>) -> Result<Self, ExportError> {
+    pub(crate) fn from_env(variables: OtelEnv<'_>) -> Result<Option<Self>, ExportError> {
+        if !variables.export() {
+            return Ok(None);
+        }
         if let Some(other) = variables.get("OTEL_TRACES_EXPORTER").filter(|name| *name != "otlp") {
             return Err(ExportError::Exporter(other.to_owned()));
         }
@@ -131,7 +134,7 @@ impl ExporterConfig {
             Some((name, url)) => return Err(ExportError::Endpoint { variable: name.clone(), url: url.clone() }),
         };
         let exporter = exporter.build().map_err(ExportError::Build)?;
-        Ok(Self { exporter, sampling: variables.sampling()?, attributes: variables.attributes() })
+        Ok(Some(Self { exporter, sampling: variables.sampling()?, attributes: variables.attributes() }))
     }
 
     /// Starts the background thread that exports spans in batches.
