@@ -51,14 +51,15 @@ async fn list(args: &JobListArgs, out: &mut Output) -> Result<(), CliError> {
     if listed.jobs.is_empty() {
         return out.print("no matching jobs found").await;
     }
-    let mut text = table(["ID", "METHOD", "STATE", "TIME", "KEY", "ATTEMPTS", "ERROR"], listed.jobs.iter().map(row));
+    let headers = ["ID", "METHOD", "STATE", "TIME", "KEY", "ATTEMPTS", "NODE", "ERROR"];
+    let mut text = table(headers, listed.jobs.iter().map(row));
     if listed.is_truncated {
         text += "more not shown; raise --limit, or filter with --state or --method\n";
     }
     out.print_untrusted(&text).await
 }
 
-fn row(job: &Job) -> [String; 7] {
+fn row(job: &Job) -> [String; 8] {
     [
         job.id.clone(),
         dash(job.method.trim_start_matches('/')),
@@ -66,6 +67,7 @@ fn row(job: &Job) -> [String; 7] {
         time(job.due_ms),
         dash(&job.key.escape_debug().to_string()),
         job.attempts.len().to_string(),
+        dash(job.attempts.last().map_or("", |attempt| &attempt.node)),
         dash(&job.error),
     ]
 }

@@ -156,10 +156,12 @@ fn settled(cluster: &Cluster, targets: &[PlacementTarget], strict: bool) -> Wait
         return WaitProgress::Pending(format!("{} of {all} not ready: {}", busy.len(), busy.join(", ")));
     }
     let unmet: Vec<String> = targets.iter().filter_map(|target| describe_mismatch(cluster, target)).collect();
-    match unmet.is_empty() {
-        true => WaitProgress::Done,
-        false if strict => WaitProgress::Pending(unmet.join(", ")),
-        false => WaitProgress::Idle(unmet.join(", ")),
+    if unmet.is_empty() {
+        WaitProgress::Done
+    } else if strict {
+        WaitProgress::Pending(format!("in progress: {}", unmet.join(", ")))
+    } else {
+        WaitProgress::Idle(unmet.join(", "))
     }
 }
 
@@ -308,7 +310,7 @@ mod tests {
         let goal = |strict| WaitGoal::Settled { targets: vec![target.clone()], strict };
         let unmet = "cart is on node-1, expected node-2".to_owned();
         assert_eq!(wait(10, goal(false)).on_cluster(&here), WaitProgress::Idle(unmet.clone()));
-        assert_eq!(wait(10, goal(true)).on_cluster(&here), WaitProgress::Pending(unmet));
+        assert_eq!(wait(10, goal(true)).on_cluster(&here), WaitProgress::Pending(format!("in progress: {unmet}")));
 
         let both = cluster(10, vec![module("cart", "serving", 2, "", &[("node-1", "serving"), ("node-2", "serving")])]);
         assert_eq!(describe_mismatch(&both, &target).unwrap(), "cart is on node-1, node-2, expected only node-2");
@@ -325,8 +327,8 @@ mod tests {
         let two = &[("a", "serving"), ("b", "serving")][..];
         assert_eq!(counted(2, 2, two), WaitProgress::Done);
         assert_eq!(counted(0, 0, two), WaitProgress::Done);
-        assert_eq!(counted(2, 2, one), WaitProgress::Pending("cart is on 1 node, expected 2".to_owned()));
-        assert_eq!(counted(1, 2, one), WaitProgress::Pending("cart is on 1 node, expected 1".to_owned()));
+        assert_eq!(counted(2, 2, one), WaitProgress::Pending("in progress: cart is on 1 node, expected 2".to_owned()));
+        assert_eq!(counted(1, 2, one), WaitProgress::Pending("in progress: cart is on 1 node, expected 1".to_owned()));
     }
 
     #[test]
