@@ -33,9 +33,16 @@ pub async fn connect(settings: Config<Settings>) -> Result<Attachments, BoxError
     let url = Url::parse(url).map_err(|error| {
         format!("invalid `url` {url:?}: {error}; use file:///PATH or s3://BUCKET")
     })?;
-    // Credentials come from the usual variables, such as `AWS_ACCESS_KEY_ID`.
-    let (store, prefix) = object_store::parse_url_opts(&url, std::env::vars())?;
-    Ok(Attachments(Arc::new(PrefixStore::new(store, prefix))))
+    // Credentials come from the usual variables, such as `AWS_ACCESS_KEY_ID`. Without the filter,
+    // an unrelated `TOKEN` or `ENDPOINT` would be taken for a setting too.
+    let options = std::env::vars()
+        .filter(|(name, _)| matches!(name.split_once('_'), Some(("AWS" | "AZURE" | "GOOGLE", _))));
+    let (store, prefix) = object_store::parse_url_opts(&url, options)?;
+    let store = PrefixStore::new(store, prefix);
+    // A wrong bucket or key should stop a rollout at its first node.
+    let probe = store.put(&Path::from("probe"), Bytes::new().into()).await;
+    probe.map_err(|error| format!("cannot write to {url}: {error}"))?;
+    Ok(Attachments(Arc::new(store)))
 }
 
 /// The description of a stored file.

@@ -46,6 +46,9 @@ pub enum ChatError {
     #[error("The model's provider rejected the request with status {status}.")]
     ModelRejected { status: u16 },
 
+    #[error("This session is too long for the model. Start a new one, with less text.")]
+    ContextExceeded,
+
     #[error("The tool call is not valid: {problem}")]
     InvalidToolCall { problem: String },
 }

@@ -98,6 +98,10 @@ impl Client {
                 // The body can describe our account, so users only get to see the status.
                 let body = response.text().await.unwrap_or_default();
                 tracing::warn!(%status, body, "the provider rejected a request");
+                // Providers have no common code for this error.
+                if status == StatusCode::BAD_REQUEST && body.contains("context") {
+                    return Err(ChatError::ContextExceeded.into());
+                }
                 let status = status.as_u16();
                 Err(ChatError::ModelRejected { status }.into())
             }

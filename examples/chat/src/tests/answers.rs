@@ -133,6 +133,20 @@ async fn rejection_ends_the_answer_without_revealing_its_details() {
 }
 
 #[tokio::test]
+async fn session_that_exceeds_the_context_says_what_to_do() {
+    let (cluster, mut provider) = start(1).await;
+    let ada = Browser::create_team(&cluster, "Ada").await;
+    let mut page = ada.open(&ada.start("Hello?").await).await;
+    let error = r#"{"error":{"code":400,"type":"exceed_context_size_error"}}"#;
+    provider
+        .next()
+        .await
+        .respond((StatusCode::BAD_REQUEST, error));
+    page.wait_for("too long for the model. Start a new one")
+        .await;
+}
+
+#[tokio::test]
 async fn fake_answers_by_default() {
     let cluster = setup(1).start(crate::app).await;
     let ada = Browser::create_team(&cluster, "Ada").await;
