@@ -50,9 +50,9 @@ use super::{
     spec::Spec,
     state::{Declarations, ModuleDeclaration, State},
 };
+pub use context::FilterReason;
 use context::SchedulingContext;
-pub(crate) use context::satisfies;
-pub use context::{FilterReason, missing_label};
+pub(crate) use context::missing_label;
 pub use explain::{Explanation, explain};
 use targets::Targets;
 

@@ -5,7 +5,10 @@ use std::{
     fmt,
 };
 
-use outpost_proto::id::{ModuleName, NodeId, Timestamp};
+use outpost_proto::{
+    id::{ModuleName, NodeId, Timestamp},
+    keys::labels::DEDICATED,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{Budget, PoolSize, state::ModuleDeclaration};
@@ -289,12 +292,30 @@ fn pick<'a, T>(own: Option<&'a T>, default: Option<&'a T>) -> (Option<&'a T>, Ru
     }
 }
 
+/// Returns `true` if a label value satisfies a requirement.
+///
+/// A requirement such as `">=16"` is compared numerically. Any other requirement must match exactly.
+pub(crate) fn satisfies(has: &str, wanted: &str) -> bool {
+    has == wanted || parse_minimum(wanted).zip(has.parse::<f64>().ok()).is_some_and(|(min, has)| has >= min)
+}
+
 /// Parses the lower bound from a label requirement such as `">=16"`.
 pub fn parse_minimum(wanted: &str) -> Option<f64> {
     wanted.strip_prefix(">=")?.trim().parse().ok().filter(|min: &f64| min.is_finite())
 }
 
 impl EffectiveRules {
+    /// Returns `true` if neither a pin nor the node's labels keep `module` off `node`.
+    pub fn allow(&self, module: &ModuleName, node: &NodeId, labels: &BTreeMap<String, String>) -> bool {
+        self.pin.as_ref().is_none_or(|pin| pin.node == *node) && self.allow_labels(module, labels)
+    }
+
+    /// Returns `true` if a node with these labels has the required ones, and isn't dedicated to another module.
+    pub fn allow_labels(&self, module: &ModuleName, labels: &BTreeMap<String, String>) -> bool {
+        let is_met = |(label, wanted): (&String, &String)| labels.get(label).is_some_and(|has| satisfies(has, wanted));
+        self.require.iter().all(is_met) && labels.get(DEDICATED).is_none_or(|only| only == module.module())
+    }
+
     /// Formats each rule along with its origin, such as `kind = exclusive (registration)`.
     pub fn lines(&self) -> Vec<String> {
         let from = &self.origins;

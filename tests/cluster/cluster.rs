@@ -501,6 +501,19 @@ async fn periodic_task_runs_only_where_its_module_serves() {
 // ---- Nodes leaving and joining ----
 
 #[tokio::test]
+async fn stopping_node_does_not_wait_for_a_module_that_no_other_node_may_host() {
+    let setup = nodes(2).set("node.stop_timeout", "1h").set_on("n2", "node.labels.dedicated", "kinds");
+    let (mut cluster, _) = witnessed(setup).await;
+    cluster.apply("[module.kinds]\nrequire = { dedicated = 'kinds' }").await;
+    let is_on_worker = async || match cluster.host_of("kinds").await.as_str() {
+        "n2" => Ok(()),
+        other => Err(other.to_owned()),
+    };
+    until("the module to reach the worker", is_on_worker).await;
+    within("the worker to stop", cluster.stop("n2")).await;
+}
+
+#[tokio::test]
 async fn stopping_node_hands_over_modules_and_no_call_fails() {
     let (mut cluster, book) = witnessed(nodes(3)).await;
     cluster.move_module("kinds", "n2").await;

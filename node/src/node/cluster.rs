@@ -260,20 +260,22 @@ impl Cluster {
     /// This includes local modules that another node could host, and modules with an unfinished move to or from this
     /// node.
     fn pending_handovers<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a ModuleName> {
-        let (_, spec) = state.spec();
         let pending_handovers = state.assignments.iter().filter(move |(module, assignment)| {
-            let pinned = spec.modules.get(module.module()).and_then(|rules| rules.pin.as_ref());
-            let stays = !self.has_other_candidate(state, module) || pinned.is_some_and(|pin| pin.node == self.me.node);
             let is_moving = assignment.source().is_some() && assignment.names(&self.me.node);
-            is_moving || (assignment.hosts().contains(&&self.me.node) && !stays)
+            is_moving || (assignment.hosts().contains(&&self.me.node) && self.has_other_candidate(state, module))
         });
         pending_handovers.map(|(module, _)| module)
     }
 
-    /// Returns `true` if another node's program contains the code for `module`.
+    /// Returns `true` if another node has the code for `module`, and the placement rules allow it there.
     fn has_other_candidate(&self, state: &State, module: &ModuleName) -> bool {
-        let others = state.nodes.iter().filter(|(node, record)| **node != self.me.node && !record.left);
-        others.filter_map(|(_, record)| record.modules.get(module.module())).any(|it| it.kind != HostingKind::External)
+        let (_, spec) = state.spec();
+        let mut others = state.nodes.iter().filter(|(node, record)| **node != self.me.node && !record.left);
+        others.any(|(node, record)| {
+            let Some(declared) = record.modules.get(module.module()) else { return false };
+            let rules = spec.effective(module, declared, self.log.clock().now());
+            rules.kind != HostingKind::External && rules.allow(module, node, &record.labels)
+        })
     }
 
     /// Returns the modules that have not been handed over yet.

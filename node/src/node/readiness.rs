@@ -12,11 +12,8 @@ use futures_util::future::join_all;
 use outpost_call::supervision::Supervisor;
 use outpost_cluster::{LeaderContact, Members, Membership, NotReadyReason, lease::recovery::rival};
 use outpost_core::util::Backoff;
-use outpost_placement::{HostingKind, State, scheduler::missing_label};
-use outpost_proto::{
-    id::{Incarnation, ModuleName},
-    keys::labels,
-};
+use outpost_placement::{HostingKind, State};
+use outpost_proto::id::{Incarnation, ModuleName};
 use outpost_server::{ClusterHandle, NodeInfo, migration::DriverCommand};
 use outpost_store::node_store::NodeStore;
 use tokio::{
@@ -144,9 +141,7 @@ impl Readiness {
         let rules = state.spec().1.effective(module, declared, self.view.log.clock().now());
         matches!(rules.kind, HostingKind::Exclusive | HostingKind::Replicated(_))
             && rules.external.is_none()
-            && rules.pin.is_none_or(|pin| pin.node == self.me.node)
-            && missing_label(&rules.require, &own.labels).is_none()
-            && own.labels.get(labels::DEDICATED).is_none_or(|only| only == module.as_str())
+            && rules.allow(module, &self.me.node, &own.labels)
     }
 
     /// Runs a module's factory, retrying with exponential backoff until it succeeds.

@@ -7,8 +7,8 @@ use outpost_proto::id::{ModuleName, NodeId};
 
 use super::{Document, DocumentError, MAX_ERRORS, kinds, sort_and_truncate, suggestion};
 use crate::{
-    scheduler::{FilterReason, NodeCondition, NodeSchedulingInfo, SchedulingInfo, missing_label, satisfies},
-    spec::{EffectiveRules, HostingKind, KindName, Pin, ReplicaCount, RuleOrigin, Rules},
+    scheduler::{FilterReason, NodeCondition, NodeSchedulingInfo, SchedulingInfo, missing_label},
+    spec::{EffectiveRules, HostingKind, KindName, Pin, ReplicaCount, RuleOrigin, Rules, satisfies},
     state::ModuleDeclaration,
 };
 

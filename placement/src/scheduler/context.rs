@@ -15,7 +15,7 @@ use super::{NodeCondition, NodeSchedulingInfo, SchedulingInfo};
 use crate::{
     assignment::{Assignment, Hosting, StateLocation},
     pool::PoolSize,
-    spec::{EffectiveRules, HostingKind, Pin, ReplicaCount, StateClass, parse_minimum},
+    spec::{EffectiveRules, HostingKind, Pin, ReplicaCount, StateClass, satisfies},
 };
 
 /// The scheduler input, along with derived data that does not depend on any placement decisions.
@@ -494,15 +494,8 @@ fn needs_no_node(info: &SchedulingInfo<'_>, module: &ModuleName) -> bool {
     is_stable && !info.reports.unreached.contains_key(module)
 }
 
-/// Returns `true` if a label value satisfies a requirement.
-///
-/// A requirement such as `">=16"` is compared numerically. Any other requirement must match exactly.
-pub(crate) fn satisfies(has: &str, wanted: &str) -> bool {
-    has == wanted || parse_minimum(wanted).zip(has.parse::<f64>().ok()).is_some_and(|(min, has)| has >= min)
-}
-
 /// Returns the first requirement that is not satisfied by a node's labels.
-pub fn missing_label<'l>(
+pub(crate) fn missing_label<'l>(
     require: &'l BTreeMap<String, String>,
     labels: &'l BTreeMap<String, String>,
 ) -> Option<FilterReason<'l>> {

@@ -23,11 +23,10 @@ use outpost_call::supervision::{Problem, Supervisor};
 use outpost_cluster::{LeaderContact, Log, Members};
 use outpost_core::{BoxError, machine::clock, util::Backoff};
 use outpost_module::{StateFactory, state::snapshot::SnapshotReader};
-use outpost_placement::{Command, Hosting, Override, State, scheduler::missing_label};
+use outpost_placement::{Command, Hosting, Override, State};
 use outpost_proto::{
     cluster::v1::{SampleRequest, TransferResponse, handoff_client::HandoffClient, transfer_response::Step},
     id::{Incarnation, ModuleName, NodeId},
-    keys::labels,
     text::with_causes,
 };
 use outpost_security::NodeTls;
@@ -311,8 +310,7 @@ fn shards_to_check(state: &State, me: &NodeId, module: &ModuleName) -> Vec<Modul
     let Some(own) = state.nodes.get(me) else { return Vec::new() };
     let Some(declared) = own.modules.get(module) else { return Vec::new() };
     let rules = state.spec().1.effective(module, declared, clock::wall());
-    let may_host = missing_label(&rules.require, &own.labels).is_none()
-        && own.labels.get(labels::DEDICATED).is_none_or(|only| only == module.as_str());
+    let may_host = rules.allow_labels(module, &own.labels);
     let mut others = state.nodes.iter().filter(|(node, record)| *node != me && !record.left);
     if !may_host || !others.any(|(_, other)| other.modules.contains_key(module) && !other.has_same_program_as(own)) {
         return Vec::new();
