@@ -22,6 +22,7 @@ use std::{
     io::{self, Write as _},
     net::{SocketAddr, TcpStream},
     path::{Path, PathBuf},
+    sync::Once,
 };
 
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,7 @@ use crate::{
     error::{CliError, context::ContextError},
     files,
     output::Output,
+    secret,
     text::table,
     tunnel::KubernetesTarget,
 };
@@ -150,14 +152,18 @@ impl Contexts {
             return self.named(name);
         }
         let here = env::current_dir().unwrap_or_default();
-        let name = self.default_in(&here)?;
+        let name = self.default_in(&here, env::var_os(secret::VARIABLE).is_some())?;
         let context = self.named(name)?;
         if let (Some(name), Some(dir)) = (name, context.and_then(|context| context.dir.as_ref()))
             && name != self.current.as_deref().unwrap_or_default()
             && (self.current.is_some() || !here.starts_with(dir))
         {
-            let _ =
-                writeln!(io::stderr(), "note: using the `outpost dev` cluster in {} (context `{name}`)", dir.display());
+            // A command that waits for a node chooses again for every attempt.
+            static NOTE: Once = Once::new();
+            NOTE.call_once(|| {
+                let dir = dir.display();
+                let _ = writeln!(io::stderr(), "note: using the `outpost dev` cluster in {dir} (context `{name}`)");
+            });
         }
         Ok(context)
     }
@@ -165,16 +171,16 @@ impl Contexts {
     /// Returns the name of the default context for the directory `here`.
     ///
     /// In order of preference, this is the `outpost dev` cluster started in `here` or its nearest ancestor, the current
-    /// context, or the `outpost dev` cluster on the default port. Other local clusters belong to unrelated projects and
-    /// are ignored.
-    fn default_in(&self, here: &Path) -> Result<Option<&str>, ContextError> {
+    /// context, or the `outpost dev` cluster on the default port. The last is skipped if the environment has a secret,
+    /// which is meant for another cluster. Other local clusters belong to unrelated projects and are ignored.
+    fn default_in(&self, here: &Path, has_secret: bool) -> Result<Option<&str>, ContextError> {
         let mut local: Vec<(&str, &Path)> =
             self.contexts.iter().filter_map(|(name, it)| Some((name.as_str(), it.dir.as_deref()?))).collect();
         let default = format!("127.0.0.1:{ADMIN_PORT}");
         let nearest = here.ancestors().find(|above| local.iter().any(|(_, dir)| dir == above));
         match nearest {
             Some(nearest) => local.retain(|(_, dir)| *dir == nearest),
-            None if self.current.is_some() => return Ok(self.current.as_deref()),
+            None if self.current.is_some() || has_secret => return Ok(self.current.as_deref()),
             None => local.retain(|(name, _)| self.contexts[*name].node.as_ref() == Some(&default)),
         }
         match local[..] {
@@ -412,14 +418,19 @@ mod tests {
             contexts.contexts.insert(name.to_owned(), Context { dir: Some(dir.into()), ..context("127.0.0.1:3") });
         }
         for (here, name) in [("/srv/shop/src", "dev-7000"), ("/srv/shop/admin", "dev-7040"), ("/srv/shop2", "a")] {
-            assert_eq!(contexts.default_in(Path::new(here)).unwrap(), Some(name), "{here}");
+            assert_eq!(contexts.default_in(Path::new(here), false).unwrap(), Some(name), "{here}");
         }
         contexts.current = None;
-        assert_eq!(contexts.default_in(Path::new("/")).unwrap(), None, "clusters of other projects should be ignored");
+        assert_eq!(
+            contexts.default_in(Path::new("/"), false).unwrap(),
+            None,
+            "clusters of other projects should be ignored"
+        );
         let usual = Context { dir: Some("/srv/shop/admin".into()), ..context("127.0.0.1:7001") };
         contexts.contexts.insert("dev-7000".to_owned(), usual);
-        assert_eq!(contexts.default_in(Path::new("/")).unwrap(), Some("dev-7000"));
-        let several = contexts.default_in(Path::new("/srv/shop/admin")).unwrap_err().to_string();
+        assert_eq!(contexts.default_in(Path::new("/"), false).unwrap(), Some("dev-7000"));
+        assert_eq!(contexts.default_in(Path::new("/"), true).unwrap(), None, "a secret is meant for another cluster");
+        let several = contexts.default_in(Path::new("/srv/shop/admin"), false).unwrap_err().to_string();
         assert!(several.contains("dev-7000 in /srv/shop/admin, dev-7040 in /srv/shop/admin"), "{several}");
     }
 
