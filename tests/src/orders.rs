@@ -141,7 +141,7 @@ impl Relay {
 #[must_use]
 pub fn app() -> App {
     App::new("orders", "1.0.0")
-        .migrations(outpost::migrate!())
+        .migrations(outpost::migrate!("migrations"))
         .add(Module::service("front", |senders: Senders| senders).public())
         .add(Module::service("effects", |effects: Effects| effects))
         .add(Module::entities("relay", |relay: Relay| relay).sharded(Shards::new(4)))

@@ -24,7 +24,7 @@ pub fn service(arguments: TokenStream, item: TokenStream) -> TokenStream {
 
 #[proc_macro]
 pub fn migrate(directory: TokenStream) -> TokenStream {
-    migrate::expand(&directory.into()).into()
+    migrate::expand(parse_macro_input!(directory)).into()
 }
 
 #[proc_macro_derive(Refusal, attributes(refusal))]

@@ -1,11 +1,17 @@
 //! `outpost::migrate!`, which embeds sqlx's migrations along with the crate's checked queries.
 
-use std::{env, fs, path::PathBuf};
+use std::{
+    env, fs,
+    path::{Path, PathBuf},
+};
 
 use proc_macro2::TokenStream;
 use quote::quote;
+use syn::LitStr;
 
-pub(crate) fn expand(directory: &TokenStream) -> TokenStream {
+pub(crate) fn expand(directory: Option<LitStr>) -> TokenStream {
+    // sqlx rejects a bare name such as "schema", but accepts "./schema". Joining leaves an absolute path as it is.
+    let directory = directory.map(|it| LitStr::new(&Path::new(".").join(it.value()).to_string_lossy(), it.span()));
     let files = query_files();
     quote! { ::outpost::sql::Migrations::new(::sqlx::migrate!(#directory), &[#(::core::include_str!(#files)),*]) }
 }

@@ -195,7 +195,7 @@ pub(crate) async fn diagnose(pool: &PgPool) -> Option<String> {
     (pool.size() >= size && pool.num_idle() == 0).then(|| {
         format!(
             "all {size} connections of the pool have been in use for more than {CHECK_TIMEOUT:?}; look for slow queries \
-             and long transactions, or raise `sql.max_connections`"
+             and long transactions, or raise `sql.max_connections` (or the size of your own pool, with `App::pool`)"
         )
     })
 }
