@@ -18,17 +18,30 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SUSPEND_THRESHOLD: Duration = Duration::from_millis(500);
 /// Threshold above which a wall clock discrepancy is treated as a clock jump or a paused machine.
 const JUMP_THRESHOLD: Duration = Duration::from_secs(2);
+/// Maximum time between the readings of the clocks in one check.
+const MAX_READ_TIME: Duration = Duration::from_millis(100);
 
 /// Runs the watchdog until the future is dropped. This must run on the control threads.
 pub async fn watch(lease: Arc<LeaseExpiry>) {
     let mut clocks = Clocks::default();
     loop {
-        if let Some(jump) = clocks.check(clock::monotonic(), clock::boottime(), Duration::from_millis(clock::wall().0))
-        {
+        let (monotonic, boottime, wall) = read_clocks(clock::monotonic);
+        if let Some(jump) = clocks.check(monotonic, boottime, wall) {
             tracing::warn!(jump, "clock discontinuity detected; dropping the current lease and requesting a new one");
             lease.revoke();
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Reads the monotonic, boot and wall clocks. Starts over if the thread was preempted, which would look like a jump.
+fn read_clocks(mut monotonic: impl FnMut() -> Duration) -> (Duration, Duration, Duration) {
+    loop {
+        let started = monotonic();
+        let readings = (started, clock::boottime(), Duration::from_millis(clock::wall().0));
+        if monotonic().saturating_sub(started) < MAX_READ_TIME {
+            return readings;
+        }
     }
 }
 
@@ -89,6 +102,13 @@ mod tests {
         let set_back = clocks.check(ms(9_500), ms(39_500), wall);
         assert_eq!(set_back, Some("the wall clock jumped or the machine was paused"));
         assert_eq!(clocks.check(ms(9_600), ms(39_600), wall + ms(100)), None);
+    }
+
+    #[test]
+    fn clocks_are_read_again_after_a_preemption() {
+        let mut readings = [0, 900, 901, 902].map(Duration::from_millis).into_iter();
+        let (monotonic, ..) = read_clocks(|| readings.next().unwrap());
+        assert_eq!(monotonic, Duration::from_millis(901));
     }
 
     #[test]
