@@ -113,7 +113,7 @@ impl QueryPlan {
     pub(crate) fn subject(&self) -> String {
         let RangeRead { module, name, source, .. } = &self.read;
         match source {
-            RangeSource::Index { .. } if *name == KEY_INDEX => format!("the list of keys of module `{module}`"),
+            RangeSource::Index { .. } if *name == KEY_INDEX => format!("the entities of module `{module}`"),
             RangeSource::Index { .. } => format!("index `{name}` of module `{module}`"),
             RangeSource::Collection { .. } => format!("collection `{name}` of module `{module}`"),
         }
