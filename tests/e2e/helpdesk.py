@@ -266,6 +266,7 @@ def main():
         errors = []
         for page in [ada, bob]:
             page.on("pageerror", lambda error: errors.append(error))
+            page.on("console", lambda message: "Content Security Policy" in message.text and errors.append(message.text))
 
         set_up_team(ada, bob)
         open_tickets(ada, bob)

@@ -1,6 +1,6 @@
 //! The errors that users get to see. Any other error is logged, and becomes a 5xx response.
 
-use outpost::Refusal;
+use outpost::{Refusal, web};
 use serde::{Deserialize, Serialize};
 
 use crate::ids::TicketId;
@@ -40,4 +40,15 @@ pub enum Error {
     #[error("This email address already has an account.")]
     #[refusal(status = 409)]
     EmailTaken,
+    #[error("This team has been deleted.")]
+    #[refusal(status = 404)]
+    TeamDeleted,
+}
+
+/// Converts the error of inserting a team's row, which can race with the deletion of that team.
+pub fn from_insert(error: sqlx::Error) -> web::Error {
+    match error.as_database_error() {
+        Some(cause) if cause.is_foreign_key_violation() => Error::TeamDeleted.into(),
+        _ => error.into(),
+    }
 }

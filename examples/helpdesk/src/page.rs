@@ -1,15 +1,20 @@
 //! Helpers that all templates share.
 
 use askama::Template;
-use axum::response::Html;
+use axum::http::header;
+use axum::response::{Html, IntoResponse, Response};
 use outpost::web;
 use time::OffsetDateTime;
 use time::macros::format_description;
 
-pub type Page = web::Result<Html<String>>;
+/// Pages show what users have written, so they may only load our own assets, and not be framed.
+const CONTENT_SECURITY_POLICY: &str = "default-src 'self'; img-src data:; frame-ancestors 'none'";
+
+pub type Page = web::Result<Response>;
 
 pub fn render(template: &impl Template) -> Page {
-    Ok(Html(template.render()?))
+    let headers = [(header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY)];
+    Ok((headers, Html(template.render()?)).into_response())
 }
 
 /// Returns the letter that stands in for a user's picture.

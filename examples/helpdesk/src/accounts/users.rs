@@ -3,7 +3,7 @@
 use outpost::prelude::*;
 use serde::{Deserialize, Serialize};
 
-use crate::error::Error;
+use crate::error::{self, Error};
 use crate::ids::{TeamId, UserId};
 use crate::input;
 use crate::passwords::PasswordsHandle;
@@ -67,7 +67,8 @@ impl NewUser {
             matches!(role, Role::Owner),
         )
         .fetch_optional(&mut **tx)
-        .await?;
+        .await
+        .map_err(error::from_insert)?;
         Ok(id.ok_or(Error::EmailTaken)?)
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use outpost_testkit::nodes;
+use outpost_testkit::{nodes, until};
 
 use super::browser::{Browser, PASSWORD, execute, number};
 
@@ -99,6 +99,33 @@ async fn teams_are_isolated_and_can_be_deleted_on_postgres() {
     assert!(eve.is_logged_in().await);
     let ada = Browser::sign_up(&cluster, "ada", "tok_valid").await;
     assert!(!ada.html("/tickets").await.contains("Secret plans"));
+}
+
+#[tokio::test]
+async fn write_that_races_with_the_deletion_of_its_team_is_refused_on_postgres() {
+    let cluster = nodes(1).postgres().start(crate::app).await;
+    let ada = Browser::sign_up(&cluster, "ada", "tok_valid").await;
+    cluster.wait_idle().await;
+    let mut deletion = cluster.db().begin().await.unwrap();
+    let delete = sqlx::query("DELETE FROM accounts.teams");
+    delete.execute(&mut *deletion).await.unwrap();
+
+    let commit_once_blocked = async {
+        let blocked = "SELECT count(*) FROM pg_stat_activity
+                       WHERE datname = current_database() AND wait_event = 'transactionid'";
+        until(
+            "the write to wait for the deletion",
+            async || match number(&cluster, blocked).await {
+                0 => Err("no query is waiting".to_owned()),
+                _ => Ok(()),
+            },
+        )
+        .await;
+        deletion.commit().await.unwrap();
+    };
+    let write = ada.post("/tickets", &[("subject", "Late"), ("text", "Too late.")]);
+    let (response, ()) = tokio::join!(write, commit_once_blocked);
+    assert_eq!(response.status(), StatusCode::NOT_FOUND, "{response:?}");
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::{Action, Routes, TicketStatus, TicketUpdated};
 use crate::accounts::User;
 use crate::changes::Change;
-use crate::error::Error;
+use crate::error::{self, Error};
 use crate::ids::{TeamId, TicketId, UserId};
 use crate::input::{self, Input};
 use crate::page::{self, Page};
@@ -49,7 +49,8 @@ pub async fn open(
         subject,
     )
     .fetch_one(&mut *tx)
-    .await?;
+    .await
+    .map_err(error::from_insert)?;
     insert_message(&mut tx, &user, id, &text).await?;
     announce(&routes, &mut tx, &user, id, subject, Action::Opened)?;
     tx.commit().await?;

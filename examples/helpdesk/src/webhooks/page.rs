@@ -13,7 +13,7 @@ use super::endpoint;
 use crate::accounts::User;
 use crate::auth::Auth;
 use crate::changes::{Change, Changes};
-use crate::error::Error;
+use crate::error::{self, Error};
 use crate::input::{self, Input};
 use crate::page::{self, Page};
 
@@ -70,7 +70,9 @@ async fn save(
         endpoint::remove(&mut tx, user.team).await?;
     } else {
         let url = parse_url(&form.url, &routes.settings)?;
-        endpoint::set(&mut tx, user.team, url.as_str()).await?;
+        endpoint::set(&mut tx, user.team, url.as_str())
+            .await
+            .map_err(error::from_insert)?;
     }
     routes
         .changes
