@@ -3,13 +3,17 @@
 mod presence;
 
 use std::{
-    sync::{Arc, atomic::Ordering::SeqCst},
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::SeqCst},
+    },
     time::Duration,
 };
 
+use axum::{Router, extract::State, response::Html, routing::get};
 use futures_util::{StreamExt as _, future::join_all};
 use http::{Request, StatusCode, header};
-use outpost::{BoxError, Module, Queries};
+use outpost::{App, BoxError, Module, Queries, web::Live};
 use outpost_testkit::{LivePage, Setup, TestCluster, until, within};
 use outpost_tests::{
     boards::{self, Board, BoardsHandle, ClicksHandle, Probe},
@@ -64,6 +68,18 @@ impl Site {
             }
         }
     }
+}
+
+#[tokio::test]
+async fn page_with_a_timer_renders_without_any_change() {
+    async fn clock(live: Live, renders: State<Arc<AtomicU32>>) -> Html<String> {
+        live.refresh_every(Duration::from_millis(100));
+        Html(format!("<p>many renders: {}", renders.fetch_add(1, SeqCst) >= 10))
+    }
+    let site = async || Ok::<_, BoxError>(Router::new().route("/", get(clock)).with_state(Arc::default()));
+    let cluster = nodes(1).start(move || App::new("clock", "1.0.0").add(Module::web("site", site))).await;
+    let mut page = cluster.open_page("n1", Request::get("/").body(()).unwrap()).await;
+    page.wait_for("many renders: true").await;
 }
 
 #[tokio::test]

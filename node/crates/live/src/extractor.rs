@@ -1,13 +1,15 @@
 //! The [`Live`] extractor.
 
-use std::{convert::Infallible, mem, sync::Arc};
+use std::{convert::Infallible, mem, sync::Arc, time::Duration};
 
 use axum::extract::{FromRequestParts, MatchedPath};
+use futures_util::{StreamExt as _, stream};
 use http::request::Parts;
 use outpost_call::context::{reads::ReadLog, wire::Event};
 use outpost_module::Broadcast;
 use outpost_proto::shard::AsKey;
 use parking_lot::Mutex;
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::Status;
 
 use crate::presence::{Presence, PresenceGuard};
@@ -103,6 +105,31 @@ impl Live {
         if let Some(render) = &self.render {
             changes.record_read(key, &render.reads);
         }
+    }
+
+    /// Renders the page again after each `period`, for as long as its handler keeps calling this.
+    ///
+    /// Use it for anything that changes with time alone, such as a countdown. The period is kept between 50 milliseconds
+    /// and five minutes.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use std::time::{Duration, SystemTime};
+    /// fn seconds_left(live: &outpost::web::Live, starts_at: SystemTime) -> u64 {
+    ///     let Ok(left) = starts_at.duration_since(SystemTime::now()) else { return 0 };
+    ///     live.refresh_every(Duration::from_secs(1));
+    ///     left.as_secs()
+    /// }
+    /// ```
+    pub fn refresh_every(&self, period: Duration) {
+        let Some(render) = &self.render else { return };
+        let period = period.clamp(Duration::from_millis(50), Duration::from_mins(5));
+        render.reads.add(&[b"timer", &period.as_millis().to_be_bytes()], move || {
+            let mut ticks = interval_at(Instant::now() + period, period);
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+            stream::poll_fn(move |cx| ticks.poll_tick(cx).map(|_| Some(()))).boxed()
+        });
     }
 
     /// Makes the viewer a member of `key` for as long as the page is open, and its handler keeps calling this.
