@@ -89,6 +89,7 @@ pub fn error(status: Status) -> Response<String> {
         Some(b"request-timeout") => StatusCode::REQUEST_TIMEOUT,
         Some(b"request-too-large") => StatusCode::PAYLOAD_TOO_LARGE,
         Some(b"headers-too-large") => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
+        Some(b"entity-busy") => StatusCode::SERVICE_UNAVAILABLE,
         _ => refusal::http_status(&status).unwrap_or_else(|| http_status(status.code())),
     };
     let is_invalid_input = reason.is_some_and(|reason| INVALID_INPUT.iter().any(|known| reason == known));
@@ -150,6 +151,11 @@ fn log(status: &Status, http: StatusCode) {
 mod tests {
     use super::*;
     use crate::context::error::CallError;
+
+    #[test]
+    fn busy_entity_does_not_look_like_a_conflict() {
+        assert_eq!(error(CallError::EntityBusy(String::new()).into()).status(), StatusCode::SERVICE_UNAVAILABLE);
+    }
 
     #[test]
     fn client_learns_what_is_wrong_with_its_idempotency_key() {
