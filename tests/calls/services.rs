@@ -3,6 +3,7 @@
 mod commands;
 mod deliveries;
 mod errors;
+mod jobs;
 mod json;
 mod modules;
 mod rollouts;

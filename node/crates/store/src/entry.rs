@@ -74,6 +74,9 @@ pub struct EntryId {
     /// The claim of the job's attempt.
     #[prost(sfixed64, tag = "11")]
     pub claim: i64,
+    /// The number of the job's attempt, starting at 1.
+    #[prost(uint32, tag = "12")]
+    pub attempt: u32,
 }
 
 /// Returns the ID of a new stream, for a call that is not ordered.

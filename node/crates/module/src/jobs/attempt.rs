@@ -288,6 +288,7 @@ impl Deliverable for ClaimedAttempt {
     }
 
     async fn start(&mut self, running: &Attempts) -> Result<(), DeliveryError> {
+        self.entry.attempt = running.count;
         // The claim is the record of any other attempt. A suspect may have waited for its turn since, and must not be
         // blamed for a crash during that time.
         if !attempts::is_crash_suspect(running) {

@@ -132,6 +132,8 @@ impl JobRunner {
         let counts = if is_reporter { stats.counts } else { QueueCounts::default() };
         let is_active = is_behind || stats.claimed > 0 || counts.running > 0;
         let is_limited = self.routes.needs_job(&queue.name) && !self.states.borrow().is_paused(&queue.name);
+        let lag_ms = counts.since.filter(|since| *since <= now).map(|since| now.millis_since(since));
+        let is_stranded = lag_ms.is_some() && cron_name(&queue.name).is_none() && !self.has_method(&queue.name);
         let calls = MethodBacklog {
             method: queue.name.clone(),
             pending: counts.pending(),
@@ -140,8 +142,8 @@ impl JobRunner {
             dead_letters: counts.dead_letters,
             delivered: stats.delivered,
             interrupted: stats.interrupted,
-            lag_ms: counts.since.filter(|since| *since <= now).map(|since| now.millis_since(since)),
-            error: counts.error,
+            lag_ms,
+            error: if is_stranded { format!("{MISSING_METHOD_PREFIX} `{}`", queue.name) } else { counts.error },
         };
         let mut backlog = Backlog {
             kind: DeliveryKind::Job.as_str().to_owned(),

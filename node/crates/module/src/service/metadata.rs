@@ -4,6 +4,8 @@ use http::HeaderMap;
 use outpost_call::context::idempotency;
 use tonic::metadata::MetadataMap;
 
+use crate::delivery::saved_call::delivered_entry;
+
 /// The headers of the call that a method is serving.
 ///
 /// To receive them, add a `&CallMetadata` parameter to a method of a Rust service. It is not one of the method's
@@ -34,6 +36,23 @@ impl CallMetadata {
     #[must_use]
     pub fn idempotency_key(&self) -> Option<String> {
         idempotency::key(self.0.as_ref()).ok()?
+    }
+
+    /// Returns the number of this attempt, starting at 1, or `None` if the call is not a job.
+    ///
+    /// This is the count that `Queue::max_attempts` limits, so it leaves out attempts that ended with `retry_after`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// fn choose_provider(metadata: &outpost::CallMetadata) -> &'static str {
+    ///     if metadata.attempt() > Some(3) { "backup" } else { "primary" }
+    /// }
+    /// ```
+    #[must_use]
+    pub fn attempt(&self) -> Option<u32> {
+        let entry = delivered_entry(&self.0)?;
+        (!entry.job.is_empty()).then_some(entry.attempt)
     }
 
     /// Returns the first value of a header, or `None` if it is missing or not visible ASCII.
