@@ -210,7 +210,8 @@ impl Registrar {
         if !types.is_empty() {
             tracing::info!(
                 types = types.join(", "),
-                "the compatibility check cannot see into some types of Rust services"
+                "the compatibility check cannot see into some types of Rust services; keep them unchanged, or replace \
+                 them with structs and plain enums"
             );
         }
     }
