@@ -229,7 +229,9 @@ async fn single_jobs_are_listed_shown_retried_and_cancelled() {
     }
     let audit = cli.run(&["cluster", "audit"]).await.ok();
     assert!(audit.contains("job-cancelled") && audit.contains("by hand"), "{audit}");
-    assert!(cli.run(&["entity", "delete", "--prefix", "acme/", "--yes"]).await.ok().contains("outpost-jobs"));
+    // A deletion that takes more than a second also prints its progress.
+    let deleted = cli.run(&["entity", "delete", "--prefix", "acme/", "--yes"]).await;
+    assert!(deleted.code == Some(0) && deleted.out.contains("outpost-jobs"), "{deleted:?}");
 }
 
 #[tokio::test]

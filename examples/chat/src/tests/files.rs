@@ -42,7 +42,10 @@ async fn model_only_gets_the_start_of_a_text_and_nothing_of_a_binary_file() {
             &ada.ask_with_file("/sessions", "Look", "file", &content)
                 .await,
         );
-        let question = provider.next().await.messages()[0].to_string();
+        let request = provider.next().await;
+        let question = request.messages()[0].to_string();
+        // Otherwise, the next request could be a retry of this one.
+        request.stream().finish("stop");
         assert!(question.len() < MIB / 10);
         assert!(question.contains(expected), "{question}");
     }
