@@ -85,7 +85,9 @@ async fn placement_changes_threads_without_restart() {
             async {}
         });
     };
-    let fixture = SupervisionFixture::start(nodes(2), |it| it, begin).await;
+    // The other node's trial run of the factory would count as a start.
+    let setup = nodes(2).set("health.check_modules", "false");
+    let fixture = SupervisionFixture::start(setup, |it| it, begin).await;
     for (threads, name) in [(1, "patient".to_owned()), (0, thread())] {
         fixture.try_apply(&format!("[module.patient]\nthreads = {threads}")).await.unwrap();
         fixture.wait_for_script(|it| it.notes().last() == Some(&name)).await;
