@@ -232,6 +232,7 @@ async fn single_jobs_are_listed_shown_retried_and_cancelled() {
     // A deletion that takes more than a second also prints its progress.
     let deleted = cli.run(&["entity", "delete", "--prefix", "acme/", "--yes"]).await;
     assert!(deleted.code == Some(0) && deleted.out.contains("outpost-jobs"), "{deleted:?}");
+    assert!(deleted.err.lines().all(|line| line.contains("% done")), "{deleted:?}");
 }
 
 #[tokio::test]

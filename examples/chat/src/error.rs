@@ -39,7 +39,7 @@ pub enum ChatError {
     #[refusal(status = 409)]
     WaitingForTool,
 
-    #[error("This tool call is no longer waiting for approval.")]
+    #[error("This tool call has already been approved or denied.")]
     #[refusal(status = 409)]
     NotAwaitingApproval,
 

@@ -68,7 +68,7 @@ impl Tools {
             "save_note" => self.save_note(metadata, team, &call.arguments).await,
             "read_notes" => self.read_notes(team).await,
             name => {
-                let problem = format!("there is no tool named `{name}`");
+                let problem = format!("unknown tool `{name}`");
                 Err(ChatError::InvalidToolCall { problem }.into())
             }
         }

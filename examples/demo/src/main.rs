@@ -34,11 +34,11 @@ use tokio_stream::StreamExt as _;
 /// Run an online shop on three nodes under load, and see how moves, crashes and deploys affect it.
 ///
 /// In a terminal, the demo takes you on a short tour, and then lets you choose the steps with the keyboard. If steps are
-/// given, or if there is no terminal, it runs the steps in order, prints a summary and exits.
+/// given, or outside of a terminal, it runs the steps in order, prints a summary and exits.
 #[derive(Debug, Parser)]
 #[command(name = "cargo demo", after_help = EXAMPLES)]
 struct DemoArgs {
-    /// Steps to run in order, instead of reading keys. Defaults to `move kill deploy` if there is no terminal.
+    /// Steps to run in order, instead of reading keys. Defaults to `move kill deploy` outside of a terminal.
     #[arg(value_name = "STEP")]
     steps: Vec<DemoStep>,
     /// Orders per second. Each order makes two client calls and about twenty calls between modules.

@@ -1,4 +1,4 @@
-//! What a job's method and an operator can see of its attempts.
+//! Tests that a job knows its attempt number, and that the backlog explains a missing method.
 
 use std::{
     sync::{Arc, Mutex},
