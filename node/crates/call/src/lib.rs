@@ -14,7 +14,7 @@
 //! Each of these modules only uses those above it in the table.
 //!
 //! This is an internal crate of `outpost-rs`, and has no stable API.
-//! It may use `outpost-security` and `outpost-core`, and knows nothing about gossip, the log or the store.
+//! It may use `outpost-security` and `outpost-rs-core`, and knows nothing about gossip, the log or the store.
 
 #![allow(
     missing_docs,

@@ -11,7 +11,7 @@
 //! but it never decides which node owns a module.
 //!
 //! This is an internal crate of `outpost-rs`, and has no stable API.
-//! It may use `outpost-security`, `outpost-store` and `outpost-core`.
+//! It may use `outpost-security`, `outpost-store` and `outpost-rs-core`.
 
 #![allow(
     missing_docs,

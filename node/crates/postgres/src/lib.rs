@@ -14,7 +14,7 @@
 //! that have been idle for a while are closed.
 //!
 //! This is an internal crate of `outpost-rs`, and has no stable API.
-//! It may use `outpost-store` and `outpost-core`.
+//! It may use `outpost-store` and `outpost-rs-core`.
 
 #![allow(
     missing_docs,

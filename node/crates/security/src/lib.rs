@@ -17,7 +17,7 @@
 //! the cluster's CAs. Operators need either such a certificate or a token.
 //!
 //! This is an internal crate of `outpost-rs`, and has no stable API.
-//! It may use `outpost-core`.
+//! It may use `outpost-rs-core`.
 
 #![allow(
     missing_docs,

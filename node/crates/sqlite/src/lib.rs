@@ -4,7 +4,7 @@
 //! lock. Loads, scans and coordination each have their own connection, and range reads have several.
 //!
 //! This is an internal crate of `outpost-rs`, and has no stable API.
-//! It may use `outpost-store` and `outpost-core`.
+//! It may use `outpost-store` and `outpost-rs-core`.
 
 #![allow(
     missing_docs,

@@ -17,7 +17,7 @@
 //! **Invariant (INV-20):** a node only commits to the instance of the store that the cluster has agreed on.
 //!
 //! This is an internal crate of `outpost-rs`, and has no stable API.
-//! It may use `outpost-core`. The engines are separate crates.
+//! It may use `outpost-rs-core`. The engines are separate crates.
 
 #![allow(
     missing_docs,
