@@ -299,6 +299,19 @@ pub(crate) fn satisfies(has: &str, wanted: &str) -> bool {
     has == wanted || parse_minimum(wanted).zip(has.parse::<f64>().ok()).is_some_and(|(min, has)| has >= min)
 }
 
+/// Returns the first label that a node lacks or has the wrong value for, along with the required value.
+pub(crate) fn unmet_requirement<'r>(
+    require: &'r BTreeMap<String, String>,
+    labels: &BTreeMap<String, String>,
+) -> Option<(&'r String, &'r String)> {
+    require.iter().find(|(label, wanted)| !labels.get(*label).is_some_and(|has| satisfies(has, wanted)))
+}
+
+/// Returns the module that a node is dedicated to, unless that is `module`.
+pub(crate) fn dedicated_to_other<'l>(module: &ModuleName, labels: &'l BTreeMap<String, String>) -> Option<&'l String> {
+    labels.get(DEDICATED).filter(|only| *only != module.module())
+}
+
 /// Parses the lower bound from a label requirement such as `">=16"`.
 pub fn parse_minimum(wanted: &str) -> Option<f64> {
     wanted.strip_prefix(">=")?.trim().parse().ok().filter(|min: &f64| min.is_finite())
@@ -312,8 +325,7 @@ impl EffectiveRules {
 
     /// Returns `true` if a node with these labels has the required ones, and isn't dedicated to another module.
     pub fn allow_labels(&self, module: &ModuleName, labels: &BTreeMap<String, String>) -> bool {
-        let is_met = |(label, wanted): (&String, &String)| labels.get(label).is_some_and(|has| satisfies(has, wanted));
-        self.require.iter().all(is_met) && labels.get(DEDICATED).is_none_or(|only| only == module.module())
+        unmet_requirement(&self.require, labels).is_none() && dedicated_to_other(module, labels).is_none()
     }
 
     /// Formats each rule along with its origin, such as `kind = exclusive (registration)`.

@@ -15,7 +15,7 @@ use super::{NodeCondition, NodeSchedulingInfo, SchedulingInfo};
 use crate::{
     assignment::{Assignment, Hosting, StateLocation},
     pool::PoolSize,
-    spec::{EffectiveRules, HostingKind, Pin, ReplicaCount, StateClass, satisfies},
+    spec::{EffectiveRules, HostingKind, Pin, ReplicaCount, StateClass, dedicated_to_other, unmet_requirement},
 };
 
 /// The scheduler input, along with derived data that does not depend on any placement decisions.
@@ -299,7 +299,7 @@ impl<'a> SchedulingContext<'a> {
         if !info.has_code(module) {
             return Some(FilterReason::NoSuchModule);
         }
-        if let Some(only) = info.labels.get(labels::DEDICATED).filter(|only| *only != module.module()) {
+        if let Some(only) = dedicated_to_other(module, &info.labels) {
             return Some(FilterReason::Dedicated(only));
         }
         let rules = self.rules_of(module)?;
@@ -499,6 +499,6 @@ pub(crate) fn missing_label<'l>(
     require: &'l BTreeMap<String, String>,
     labels: &'l BTreeMap<String, String>,
 ) -> Option<FilterReason<'l>> {
-    let missing = require.iter().find(|(label, wanted)| !labels.get(*label).is_some_and(|has| satisfies(has, wanted)));
-    missing.map(|(label, wanted)| FilterReason::Label { label, wanted, has: labels.get(label).map(String::as_str) })
+    let (label, wanted) = unmet_requirement(require, labels)?;
+    Some(FilterReason::Label { label, wanted, has: labels.get(label).map(String::as_str) })
 }

@@ -133,7 +133,7 @@ impl JobRunner {
         let is_active = is_behind || stats.claimed > 0 || counts.running > 0;
         let is_limited = self.routes.needs_job(&queue.name) && !self.states.borrow().is_paused(&queue.name);
         let lag_ms = counts.since.filter(|since| *since <= now).map(|since| now.millis_since(since));
-        let is_stranded = lag_ms.is_some() && cron_name(&queue.name).is_none() && !self.has_method(&queue.name);
+        let stranded = if lag_ms.is_some() { self.missing_method(&queue.name) } else { None };
         let calls = MethodBacklog {
             method: queue.name.clone(),
             pending: counts.pending(),
@@ -143,7 +143,7 @@ impl JobRunner {
             delivered: stats.delivered,
             interrupted: stats.interrupted,
             lag_ms,
-            error: if is_stranded { format!("{MISSING_METHOD_PREFIX} `{}`", queue.name) } else { counts.error },
+            error: stranded.unwrap_or(counts.error),
         };
         let mut backlog = Backlog {
             kind: DeliveryKind::Job.as_str().to_owned(),
@@ -206,11 +206,15 @@ impl JobRunner {
             Some("all deliveries are paused".to_owned())
         } else if self.states.borrow().is_paused(queue) {
             Some(format!("`{}` is paused", queue.trim_start_matches('/')))
-        } else if cron_name(queue).is_none() && !self.has_method(queue) {
-            Some(format!("{MISSING_METHOD_PREFIX} `{queue}`"))
         } else {
-            None
+            self.missing_method(queue)
         }
+    }
+
+    /// Returns a message if no node has the method that a queue's jobs call, as after a rollback.
+    fn missing_method(&self, queue: &str) -> Option<String> {
+        let is_missing = cron_name(queue).is_none() && !self.has_method(queue);
+        is_missing.then(|| format!("{MISSING_METHOD_PREFIX} `{queue}`"))
     }
 
     fn cause_of_delay(&self, queue: &QueueState, backlog: &Backlog) -> String {
