@@ -1,6 +1,7 @@
 //! The files that users attach to their questions, which are kept in an object store.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use object_store::local::LocalFileSystem;
@@ -9,12 +10,14 @@ use object_store::prefix::PrefixStore;
 use object_store::{GetResult, ObjectStore, ObjectStoreExt as _};
 use outpost::prelude::*;
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 use url::Url;
 
 use crate::ids::{AttachmentId, SessionKey};
 
 const DEFAULT_DIRECTORY: &str = "attachments";
 const MAX_NAME_CHARS: usize = 100;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The settings in `[resources.attachments]`.
 #[derive(Clone, Serialize, Deserialize)]
@@ -39,10 +42,27 @@ pub async fn connect(settings: Config<Settings>) -> Result<Attachments, BoxError
         .filter(|(name, _)| matches!(name.split_once('_'), Some(("AWS" | "AZURE" | "GOOGLE", _))));
     let (store, prefix) = object_store::parse_url_opts(&url, options)?;
     let store = PrefixStore::new(store, prefix);
-    // A wrong bucket or key should stop a rollout at its first node.
-    let probe = store.put(&Path::from("probe"), Bytes::new().into()).await;
-    probe.map_err(|error| format!("cannot write to {url}: {error}"))?;
+    probe(&store)
+        .await
+        .map_err(|error| format!("cannot write to {url}: {error}"))?;
     Ok(Attachments(Arc::new(store)))
+}
+
+/// Fails if the bucket or the key is wrong, which stops a rollout at its first node. An outage is
+/// only logged, because the rest of the application works without attachments.
+async fn probe(store: &dyn ObjectStore) -> object_store::Result<()> {
+    use object_store::Error::{NotFound, PermissionDenied, Unauthenticated};
+
+    let path = Path::from("probe");
+    match timeout(PROBE_TIMEOUT, store.put(&path, Bytes::new().into())).await {
+        Ok(Ok(_)) => {}
+        Ok(Err(error @ (NotFound { .. } | PermissionDenied { .. } | Unauthenticated { .. }))) => {
+            return Err(error);
+        }
+        Ok(Err(error)) => tracing::warn!(%error, "the object store is failing"),
+        Err(_) => tracing::warn!("the object store is not responding"),
+    }
+    Ok(())
 }
 
 /// The description of a stored file.
@@ -111,4 +131,23 @@ impl Attachments {
 /// Returns the location of a file. It only consists of IDs, so a file's name cannot affect it.
 fn path(session: SessionKey, attachment: &Attachment) -> Path {
     Path::from(format!("{}/{}/{}", session.team, session.id, attachment.id))
+}
+
+#[cfg(test)]
+mod tests {
+    use object_store::memory::InMemory;
+    use object_store::throttle::{ThrottleConfig, ThrottledStore};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn store_that_hangs_does_not_delay_the_start() {
+        let config = ThrottleConfig {
+            wait_put_per_call: Duration::from_hours(1),
+            ..ThrottleConfig::default()
+        };
+        let store = ThrottledStore::new(InMemory::new(), config);
+        let probed = timeout(Duration::from_secs(5), probe(&store)).await;
+        assert!(matches!(probed, Ok(Ok(()))), "{probed:?}");
+    }
 }

@@ -23,6 +23,12 @@ const READ_TIMEOUT: Duration = Duration::from_secs(120);
 const DEFAULT_RETRY_SECONDS: u64 = 10;
 /// The length at which an answer is cut short, in case a model never stops.
 const MAX_TEXT_BYTES: usize = 100_000;
+/// The ways in which providers report that a session is too long. They have no common error code.
+const CONTEXT_ERRORS: [&str; 3] = [
+    "context_length_exceeded",
+    "exceed_context_size_error",
+    "maximum context length",
+];
 
 /// A model's whole response.
 #[derive(Debug, Serialize, Deserialize)]
@@ -98,8 +104,7 @@ impl Client {
                 // The body can describe our account, so users only get to see the status.
                 let body = response.text().await.unwrap_or_default();
                 tracing::warn!(%status, body, "the provider rejected a request");
-                // Providers have no common code for this error.
-                if status == StatusCode::BAD_REQUEST && body.contains("context") {
+                if CONTEXT_ERRORS.iter().any(|text| body.contains(text)) {
                     return Err(ChatError::ContextExceeded.into());
                 }
                 let status = status.as_u16();

@@ -147,6 +147,19 @@ async fn session_that_exceeds_the_context_says_what_to_do() {
 }
 
 #[tokio::test]
+async fn other_rejection_is_not_blamed_on_the_length() {
+    let (cluster, mut provider) = start(1).await;
+    let ada = Browser::create_team(&cluster, "Ada").await;
+    let mut page = ada.open(&ada.start("Hello?").await).await;
+    let error = r#"{"error":{"message":"tools are not allowed in this context"}}"#;
+    provider
+        .next()
+        .await
+        .respond((StatusCode::BAD_REQUEST, error));
+    page.wait_for("400").await;
+}
+
+#[tokio::test]
 async fn fake_answers_by_default() {
     let cluster = setup(1).start(crate::app).await;
     let ada = Browser::create_team(&cluster, "Ada").await;
