@@ -20,8 +20,8 @@ BAD = f'"closed".parse::<u8>()?; {GOOD}'
 
 
 @contextmanager
-def cluster():
-    terminal = Terminal("outpost dev --watch")
+def cluster(variables=""):
+    terminal = Terminal(f"env {variables} outpost dev --watch")
     try:
         terminal.expect("build 1 is ready on 3 nodes")
         yield terminal
@@ -33,8 +33,10 @@ def cluster():
 
 
 def start_copy(original):
-    with chdir("../copy"), cluster():
+    # The project is built without the `otlp` feature, so an endpoint should only cause a warning.
+    with chdir("../copy"), cluster("OTEL_EXPORTER_OTLP_ENDPOINT=http://localhost:4317") as copy:
         print("the copy runs alongside the original")
+    assert any("enable the `otlp` feature" in line for line in copy.seen), copy.seen
     assert not any("exited unexpectedly" in line for line in original.seen)
 
 
