@@ -60,7 +60,8 @@ for flags in --entities --proto ""; do
 done
 python3 -B "$root/tests/e2e/new_project.py"
 sed -i 's/fn site(site: Site)/fn site(site: Site, _: String)/' src/main.rs
-(cargo build 2>&1 || true) | grep -F "\`String\` cannot be used as a parameter"
+cargo build 2>errors || true
+grep -F "String\` cannot be used as a parameter" errors || { cat errors; exit 1; }
 # A binary can only link one version of libsqlite3-sys. Check that cargo finds one that suits both Outpost and sqlx.
 cargo add --quiet sqlx --features sqlite
 cargo generate-lockfile --quiet
