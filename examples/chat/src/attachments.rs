@@ -48,10 +48,10 @@ pub async fn connect(settings: Config<Settings>) -> Result<Attachments, BoxError
     Ok(Attachments(Arc::new(store)))
 }
 
-/// Fails if the bucket or the key is wrong, which stops a rollout at its first node. An outage is
-/// only logged, because the rest of the application works without attachments.
+/// Fails if the bucket, key or directory is wrong, which stops a rollout at its first node. An
+/// outage is only logged, because the rest of the application works without attachments.
 async fn probe(store: &dyn ObjectStore) -> object_store::Result<()> {
-    use object_store::Error::{NotFound, PermissionDenied, Unauthenticated};
+    use object_store::Error::{Generic, NotFound, PermissionDenied, Unauthenticated};
 
     let path = Path::from("probe");
     match timeout(PROBE_TIMEOUT, store.put(&path, Bytes::new().into())).await {
@@ -59,6 +59,12 @@ async fn probe(store: &dyn ObjectStore) -> object_store::Result<()> {
         Ok(Err(error @ (NotFound { .. } | PermissionDenied { .. } | Unauthenticated { .. }))) => {
             return Err(error);
         }
+        Ok(Err(
+            error @ Generic {
+                store: "LocalFileSystem",
+                ..
+            },
+        )) => return Err(error),
         Ok(Err(error)) => tracing::warn!(%error, "the object store is failing"),
         Err(_) => tracing::warn!("the object store is not responding"),
     }
@@ -139,6 +145,12 @@ mod tests {
     use object_store::throttle::{ThrottleConfig, ThrottledStore};
 
     use super::*;
+
+    #[tokio::test]
+    async fn directory_that_cannot_be_created_stops_the_start() {
+        let store = PrefixStore::new(LocalFileSystem::new(), "/dev/null/attachments");
+        assert!(probe(&store).await.is_err());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn store_that_hangs_does_not_delay_the_start() {

@@ -156,7 +156,7 @@ async fn other_rejection_is_not_blamed_on_the_length() {
         .next()
         .await
         .respond((StatusCode::BAD_REQUEST, error));
-    page.wait_for("400").await;
+    page.wait_for("with status 400").await;
 }
 
 #[tokio::test]
