@@ -24,6 +24,7 @@ pub mod migration;
 pub mod overrides;
 pub mod peer;
 mod pool;
+pub mod provisional;
 pub mod scheduler;
 mod shards;
 pub mod spec;

@@ -8,6 +8,7 @@ mod long;
 mod messages;
 mod migrations;
 mod pools;
+mod read_only;
 mod schemas;
 
 use std::time::Duration;

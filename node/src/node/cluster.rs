@@ -3,6 +3,7 @@
 //! Joining is handled by the `join` module.
 
 pub(super) mod join;
+mod late_registration;
 mod registrar;
 
 use std::{
@@ -89,8 +90,10 @@ pub(crate) struct Cluster {
     credentials: NodeCredentials,
     /// Request handler for the cluster listener.
     front: Frontend,
-    /// Index of the log entry that registered this node.
-    pub(super) joined_at: u64,
+    /// Index of the log entry that registered this node, or `None` if the store was read-only.
+    pub(super) joined_at: Option<u64>,
+    /// The state by which this node hosts modules. It is that of the log, unless the store was read-only.
+    pub(super) placement: watch::Receiver<Arc<State>>,
     /// Cancelled when the node starts shutting down.
     shutting_down: CancellationToken,
     /// Cancelled when the node leaves the cluster, after which failures are no longer reported.
@@ -123,7 +126,7 @@ impl Cluster {
         let mut settled = self.settled.clone();
         let mut state = self.log.state();
         let placed = async {
-            let _ = settled.wait_for(|index| index.is_some_and(|index| index >= self.joined_at)).await;
+            let _ = settled.wait_for(|index| *index >= self.joined_at).await;
             let _ = self.lease_term.clone().wait_for(Option::is_some).await;
         };
         tokio::select! {

@@ -17,13 +17,15 @@ use outpost_proto::id::{Incarnation, ModuleName};
 use outpost_server::{ClusterHandle, NodeInfo, migration::DriverCommand};
 use outpost_store::node_store::NodeStore;
 use tokio::{
-    sync::{mpsc, oneshot},
+    sync::{mpsc, oneshot, watch},
     time::{Instant, sleep},
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time after which a check is reported as a problem, even though its first attempt is still running.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
+/// How long a node that cannot register waits to hear from the others.
+const SEARCH_TIME: Duration = Duration::from_secs(3);
 /// Backoff before each trial run of a factory. Modules that are placed on this node start normally during the first
 /// delay.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
@@ -32,6 +34,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from
 pub(super) struct Readiness {
     pub(super) me: Incarnation,
     pub(super) view: ClusterHandle,
+    pub(super) placement: watch::Receiver<Arc<State>>,
     pub(super) membership: Membership,
     pub(super) info: Arc<NodeInfo>,
     pub(super) store: Option<Arc<NodeStore>>,
@@ -61,7 +64,7 @@ impl Readiness {
         let started = Instant::now();
         let mut published = None;
         // Prefer to report a check that has already produced an error.
-        while let Some(reason) = self.pending_checks().into_iter().min_by_key(|it| it.error.is_empty()) {
+        while let Some(reason) = self.pending_checks(started).into_iter().min_by_key(|it| it.error.is_empty()) {
             let is_problem = !reason.error.is_empty() || started.elapsed() >= REPORT_AFTER;
             let problem = is_problem.then(|| reason.clone());
             if problem != published {
@@ -84,8 +87,8 @@ impl Readiness {
     }
 
     /// Returns the checks that have not passed yet.
-    fn pending_checks(&self) -> Vec<NotReadyReason> {
-        let state = self.view.log.current_state();
+    fn pending_checks(&self, started: Instant) -> Vec<NotReadyReason> {
+        let state = Arc::clone(&self.placement.borrow());
         let members = Arc::clone(&self.view.members.borrow());
         let Some(own) = state.nodes.get(&self.me.node).filter(|own| own.generation == self.me.generation) else {
             // Our own registration has not been applied locally yet.
@@ -102,8 +105,13 @@ impl Readiness {
                 pending_checks.push(NotReadyReason { module: Some(module.clone()), error });
             }
         }
-        // A node without peers has nothing to replace, and has just written to the store in order to register.
+        // A node without peers has nothing to replace.
         if state.nodes.iter().all(|(node, record)| *node == self.me.node || record.left) {
+            return pending_checks;
+        }
+        if self.view.log.current_state().incarnation(&self.me.node).as_ref() != Some(&self.me) {
+            let error = self.read_only_error(&state, &members, started);
+            pending_checks.extend(error.map(|error| NotReadyReason { module: None, error }));
             return pending_checks;
         }
         let store = self.store.as_ref().filter(|store| needs_store && !store.has_committed());
@@ -115,6 +123,20 @@ impl Readiness {
             pending_checks.insert(0, NotReadyReason { module: None, error });
         }
         pending_checks
+    }
+
+    /// Like [`Readiness::cluster_error`], but for a node that cannot register. It may only replace nodes that cannot write
+    /// either.
+    fn read_only_error(&self, state: &State, members: &Members, started: Instant) -> Option<String> {
+        for process in state.incarnations().filter(|process| *process != self.me) {
+            if members.get(&process.node).is_some_and(|it| (it.alive || it.is_new) && it.lease.is_held()) {
+                return Some(format!(
+                    "its database is read-only, although node `{}` can write; check that `store.url` leads to the primary",
+                    process.node
+                ));
+            }
+        }
+        (started.elapsed() < SEARCH_TIME).then(String::new)
     }
 
     /// Returns the reason why this node could not take over from the running nodes. It is an empty string while the node
@@ -154,7 +176,8 @@ impl Readiness {
             if supervisor.starts().has_succeeded {
                 return;
             }
-            if self.may_host(&self.view.log.current_state(), supervisor.module()) {
+            let state = Arc::clone(&self.placement.borrow());
+            if self.may_host(&state, supervisor.module()) {
                 let (done, ended) = oneshot::channel();
                 // The outcome is recorded by the supervisor. Both of these fail immediately if the driver has stopped.
                 let _ = driver.send(DriverCommand::TryFactory { module: supervisor.module().clone(), done }).await;

@@ -459,6 +459,7 @@ impl<'a> Startup<'a> {
             me: cluster.me.clone(),
             trust: self.credentials.for_nodes.clone(),
             log: cluster.log.clone(),
+            placement: cluster.placement.clone(),
             membership: cluster.membership.clone(),
             lease: cluster.lease_term.clone(),
             lease_end: Arc::clone(cluster.log.lease()),
@@ -539,7 +540,7 @@ impl<'a> Startup<'a> {
         self.tasks.spawn_on(following.boxed(), workers.handle());
         // A standalone node has nowhere else to run a module that fails to start, so treat that as a startup failure.
         // The cause is almost always a misconfiguration.
-        if cluster.is_alone() && cluster.log.current_state().store.is_settled() {
+        if cluster.joined_at.is_some() && cluster.is_alone() && cluster.log.current_state().store.is_settled() {
             let limit = self.settings.node.start_timeout.get();
             if tokio::time::timeout(limit, cluster.settled()).await.is_ok() {
                 workers.around(driver.start_all()).await?;
@@ -608,6 +609,7 @@ impl<'a> Startup<'a> {
         let readiness = Readiness {
             me: cluster.me.clone(),
             view: cluster.view.clone(),
+            placement: cluster.placement.clone(),
             membership: cluster.membership.clone(),
             info: self.info(),
             store: self.storage.store.clone(),
@@ -625,7 +627,11 @@ impl<'a> Startup<'a> {
         let Self { phase, tasks, .. } = self;
         let workers = &self.runtimes.workers;
         let info = Arc::clone(&self.modules.info);
-        let mut state_check = await_state_check(state_check, cluster.joined_at, info).boxed();
+        // No state can be handed over while the store is read-only. The check still runs after the registration.
+        if cluster.joined_at.is_none() {
+            info.state_check_passed.set(()).ok();
+        }
+        let mut state_check = await_state_check(state_check, info).boxed();
         // There is usually no state to check, in which case the node is ready by the time this function returns.
         if workers.enter(|| (&mut state_check).now_or_never()).is_none() {
             tasks.spawn_on(state_check, workers.handle());
@@ -635,8 +641,8 @@ impl<'a> Startup<'a> {
 }
 
 /// Waits for the state compatibility check to pass, if one is needed, and then allows the node to become ready.
-async fn await_state_check(state_check: StateCheck, joined_at: u64, info: Arc<NodeInfo>) {
-    state_check.pass(joined_at).await;
+async fn await_state_check(state_check: StateCheck, info: Arc<NodeInfo>) {
+    state_check.pass().await;
     info.state_check_passed.set(()).ok();
 }
 

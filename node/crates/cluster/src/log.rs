@@ -82,8 +82,9 @@ pub(crate) struct Shared {
     pub(crate) silent: watch::Sender<BTreeSet<Incarnation>>,
     /// Whether the store had no owner when this node opened it, because an operator has released it.
     is_taken_over: bool,
-    /// The instance of the store that this node has opened. It is a witness to any change after that.
-    first_instance: String,
+    /// The instance of the store that this node has opened, unless that was read-only and may be a copy itself. The node
+    /// is a witness to any change after that.
+    first_instance: Option<String>,
     /// The head that the last renewal returned.
     pub(crate) head: watch::Sender<Option<LogHead>>,
     /// Notified when the next renewal should not wait for its turn.
@@ -163,6 +164,11 @@ impl Log {
     /// Returns `true` if this node has found a store that an operator has taken from another cluster.
     pub fn is_taken_over(&self) -> bool {
         self.0.is_taken_over
+    }
+
+    /// Returns `true` if the store was read-only when this node opened it.
+    pub fn was_read_only(&self) -> bool {
+        self.0.first_instance.is_none()
     }
 
     /// Returns the URL of the store, without credentials.

@@ -64,6 +64,11 @@ impl PrimaryFollower {
         }
     }
 
+    /// Returns `true` while the store has only found servers that refuse writes.
+    pub fn is_read_only(&self) -> bool {
+        self.0.is_read_only()
+    }
+
     /// Returns `true` if the store has had to replace its connections since `primary` was located.
     pub fn has_lost(&self, primary: &LocatedPrimary) -> bool {
         self.0.generation() != primary.generation

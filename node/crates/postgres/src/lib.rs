@@ -178,6 +178,10 @@ impl StoreEngine for PostgresEngine {
         true
     }
 
+    fn is_read_only(&self) -> bool {
+        self.primary.is_read_only()
+    }
+
     fn search_for_primary(&self) {
         self.primary.search_repeatedly();
     }

@@ -6,7 +6,7 @@
 //! requests are slow or failing. It backs off from a host that is slow to accept connections.
 //!
 //! **Invariant:** once the node has seen a writable server, it never uses a server with the same origin and an earlier
-//! timeline.
+//! timeline, or one that is read-only. Until then, it falls back to the latter, so that it can start and serve reads.
 
 use std::{
     pin::pin,
@@ -61,6 +61,14 @@ pub(crate) struct Primary {
     pub(crate) timeout: Duration,
 }
 
+/// The best kind of server that the node has found so far.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Access {
+    None,
+    ReadOnly,
+    Writable,
+}
+
 /// The hosts in the URL and what is known about them.
 #[derive(Debug)]
 struct HostList {
@@ -70,6 +78,7 @@ struct HostList {
     preferred: AtomicUsize,
     /// The latest timeline that any writable server has been on. Receivers are only notified of promotions.
     latest: watch::Sender<Option<Timeline>>,
+    access: Mutex<Access>,
     search_now: Notify,
     /// Number of upcoming searches that shouldn't wait for the idle interval.
     urgent_searches: AtomicUsize,
@@ -90,6 +99,7 @@ impl Primary {
             connect_timeout: timeout.max(MIN_CONNECT_TIMEOUT),
             preferred: AtomicUsize::new(0),
             latest: watch::Sender::default(),
+            access: Mutex::new(Access::None),
             search_now: Notify::new(),
             urgent_searches: AtomicUsize::new(0),
             cluster_size: AtomicU32::new(1),
@@ -118,6 +128,10 @@ impl Primary {
 
     pub(crate) fn promotions(&self) -> watch::Receiver<Option<Timeline>> {
         self.hosts.latest.subscribe()
+    }
+
+    pub(crate) fn is_read_only(&self) -> bool {
+        *self.hosts.access.lock() == Access::ReadOnly
     }
 
     /// Opens a connection to the first writable server that responds and has not been superseded.
@@ -199,17 +213,23 @@ impl HostList {
     async fn connect_to_any(&self) -> Result<(usize, PgSession), StoreError> {
         let count = self.server.hosts();
         let first = self.preferred.load(SeqCst);
-        race((first..first + count).map(|index| self.connect(index % count))).await
+        let hosts = || (first..first + count).map(|index| index % count);
+        match race(hosts().map(|host| self.connect(host, Access::Writable))).await {
+            Err(_) if *self.access.lock() == Access::ReadOnly => {
+                race(hosts().map(|host| self.connect(host, Access::ReadOnly))).await
+            }
+            result => result,
+        }
     }
 
     /// Connects to a host, trying all of its addresses. Returns the index of the host along with the session.
-    async fn connect(&self, host: usize) -> Result<(usize, PgSession), StoreError> {
+    async fn connect(&self, host: usize, needed: Access) -> Result<(usize, PgSession), StoreError> {
         let limit = self.connect_timeout;
         // Waiting for the throttle must not use up the time that the attempt itself needs.
         let throttled = timeout(limit, self.throttle(host)).await;
         let started_at = Instant::now();
         let result = match throttled {
-            Ok(()) => timeout(limit, self.connect_by_name(host)).await,
+            Ok(()) => timeout(limit, self.connect_by_name(host, needed)).await,
             Err(elapsed) => Err(elapsed),
         };
         if result.is_ok() {
@@ -237,14 +257,19 @@ impl HostList {
         }
     }
 
-    async fn connect_by_name(&self, host: usize) -> Result<PgSession, StoreError> {
+    async fn connect_by_name(&self, host: usize, needed: Access) -> Result<PgSession, StoreError> {
         let addresses = self.server.resolve(host).await?;
-        race(addresses.iter().map(|address| self.connect_to(host, address))).await
+        race(addresses.iter().map(|address| self.connect_to(host, address, needed))).await
     }
 
-    async fn connect_to(&self, host: usize, address: &PgAddress) -> Result<PgSession, StoreError> {
+    async fn connect_to(&self, host: usize, address: &PgAddress, needed: Access) -> Result<PgSession, StoreError> {
         let session = PgSession::open(&self.server, address).await?;
-        let Some(timeline) = session.timeline else { return Ok(session) };
+        let access = if session.is_read_only { Access::ReadOnly } else { Access::Writable };
+        self.record_access(access);
+        if access < needed {
+            return Err(StoreError::Unavailable("the server is read-only".to_owned()));
+        }
+        let (Some(timeline), Access::Writable) = (session.timeline, access) else { return Ok(session) };
         self.latest.send_if_modified(|latest| match *latest {
             Some(known) if known.supersedes(timeline) => false,
             Some(known) if timeline.supersedes(known) => {
@@ -275,14 +300,23 @@ impl HostList {
         Ok(session)
     }
 
+    fn record_access(&self, found: Access) {
+        let mut best = self.access.lock();
+        *best = found.max(*best);
+    }
+
     fn is_superseded(&self, session: &PgSession) -> bool {
+        if session.is_read_only {
+            return *self.access.lock() == Access::Writable;
+        }
         self.latest.borrow().zip(session.timeline).is_some_and(|(latest, own)| latest.supersedes(own))
     }
 
     async fn start_scout(self: Arc<Self>) -> AbortOnDropHandle<()> {
         // The first host may be a former primary, so give the others a chance to respond before using it.
         if self.server.hosts() > 1 {
-            let _ = timeout(SEARCH_INTERVAL, join_all((0..self.server.hosts()).map(|host| self.connect(host)))).await;
+            let attempts = (0..self.server.hosts()).map(|host| self.connect(host, Access::Writable));
+            let _ = timeout(SEARCH_INTERVAL, join_all(attempts)).await;
         }
         AbortOnDropHandle::new(tokio::runtime::Handle::current().spawn(self.scout()))
     }
@@ -296,7 +330,7 @@ impl HostList {
             while attempts.try_join_next().is_some() {}
             for host in (0..self.server.hosts()).filter(|host| !self.is_busy(*host)) {
                 let hosts = Arc::clone(&self);
-                attempts.spawn(async move { drop(hosts.connect(host).await) });
+                attempts.spawn(async move { drop(hosts.connect(host, Access::Writable).await) });
             }
             sleep(SEARCH_INTERVAL).await;
         }

@@ -24,13 +24,14 @@ use crate::server::{PgAddress, PgConnectError, PgConnection, PgServer};
 /// The SQLSTATE that our functions raise for [`StoreError::Stale`].
 const STALE: &str = "OP001";
 
-/// An open connection to a writable server.
+/// An open connection to a server.
 #[derive(Debug)]
 pub(crate) struct PgSession {
     client: Client,
     pub(crate) address: PgAddress,
     /// The server's timeline, or `None` if the server doesn't reveal it.
     pub(crate) timeline: Option<Timeline>,
+    pub(crate) is_read_only: bool,
     /// See [`Primary::is_current`](crate::primary::Primary::is_current).
     pub(crate) generation: u64,
     /// Whether the server gave up waiting for a synchronous standby. When that happens, PostgreSQL emits a warning but
@@ -62,7 +63,6 @@ impl From<PgConnectError> for StoreError {
 }
 
 impl PgSession {
-    /// Connects to a server, and fails unless it accepts writes.
     pub(crate) async fn open(server: &PgServer, address: &PgAddress) -> Result<Self, StoreError> {
         let (client, mut connection) = connect_off_workers(server, address).await?;
         let is_unreplicated = Arc::new(AtomicBool::new(false));
@@ -79,13 +79,15 @@ impl PgSession {
         // The task ends once the session has been dropped and the server has been told, or when the token is cancelled.
         let closed = CancellationToken::new();
         Handle::current().spawn(closed.clone().run_until_cancelled_owned(drive));
+        let address = address.clone();
         let mut session =
-            Self { client, address: address.clone(), timeline: None, generation: 0, is_unreplicated, closed };
-        session.timeline = session.inspect().await?;
+            Self { client, address, timeline: None, is_read_only: false, generation: 0, is_unreplicated, closed };
+        session.inspect().await?;
         Ok(session)
     }
 
-    async fn inspect(&self) -> Result<Option<Timeline>, StoreError> {
+    /// Finds out whether the server accepts writes, and its timeline.
+    async fn inspect(&mut self) -> Result<(), StoreError> {
         const READ_ONLY: &str = "SELECT current_setting('transaction_read_only')";
         // A WAL file name starts with the timeline. Calling these functions on a standby would log an error.
         const TIMELINE: &str = "SELECT system_identifier, left(pg_walfile_name(pg_current_wal_lsn()), 8) \
@@ -95,13 +97,13 @@ impl PgSession {
             tokio::join!(self.client.query_typed_one(READ_ONLY, &[]), self.client.query_typed_one(TIMELINE, &[]));
         let read_only: String = read_only.and_then(|row| row.try_get(0)).map_err(|error| classify(&error))?;
         guard.disarm();
-        if read_only != "off" {
-            return Err(StoreError::Unavailable("the server is read-only".to_owned()));
-        }
+        self.is_read_only = read_only != "off";
         // Some managed services don't offer these functions. They stop a former primary themselves.
-        let Ok(row) = timeline else { return Ok(None) };
-        let number = row.try_get(1).ok().and_then(|hex| u32::from_str_radix(hex, 16).ok());
-        Ok(row.try_get(0).ok().zip(number).map(|(origin, number)| Timeline { origin, number }))
+        if let Ok(row) = timeline {
+            let number = row.try_get(1).ok().and_then(|hex| u32::from_str_radix(hex, 16).ok());
+            self.timeline = row.try_get(0).ok().zip(number).map(|(origin, number)| Timeline { origin, number });
+        }
+        Ok(())
     }
 
     pub(crate) fn is_closed(&self) -> bool {

@@ -1,13 +1,17 @@
 //! Sets up the application's database when a node starts, and watches it afterwards.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use outpost_call::supervision::{Problem, Supervisor};
-use outpost_core::config::Settings;
+use outpost_core::config::{SchemaName, Settings};
 use outpost_database::{
     migrate::{
         MigrationEvent, MigrationRun, MigrationSet, find_broken,
-        releases::{self, ReleaseProcess},
+        releases::{self, CheckedQuery, ReleaseProcess},
     },
     text::{code, connect, run},
 };
@@ -29,6 +33,7 @@ use crate::{
 const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between health checks, which are skipped while the pool has an idle connection.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pool, migrations and schemas that a program declares.
 #[derive(Debug, Default)]
@@ -51,6 +56,23 @@ impl SqlProgram<'_> {
     }
 }
 
+/// The checked queries of this process, which the migrations of the next release must not break.
+#[derive(Debug)]
+struct OwnQueries {
+    store: SchemaName,
+    me: Incarnation,
+    version: String,
+    queries: BTreeSet<CheckedQuery>,
+}
+
+impl OwnQueries {
+    async fn record(&self, connection: &mut PgConnection) -> sqlx::Result<()> {
+        let Self { store, me, version, queries } = self;
+        let process = ReleaseProcess { node: me.node.as_str(), generation: me.generation, version };
+        releases::record(connection, &store.to_string(), process, queries).await
+    }
+}
+
 /// A node's connections to the application's database.
 #[derive(Debug)]
 pub struct NodeDatabase {
@@ -60,6 +82,8 @@ pub struct NodeDatabase {
     target: Option<PoolTarget>,
     /// The role and the pool of each module, if schemas are enforced.
     isolated: BTreeMap<String, (String, Db)>,
+    /// Set if the database was read-only when the node started.
+    unrecorded: Option<OwnQueries>,
 }
 
 impl NodeDatabase {
@@ -83,7 +107,8 @@ impl NodeDatabase {
             pooler::check(&pool.connect_options()).await?;
         }
         let environment = TxEnvironment::new(settings.store.schema.clone(), Some(follower.clone()));
-        Ok(Self { db: Db::new(pool, Arc::new(environment)), follower, target, isolated: BTreeMap::new() })
+        let db = Db::new(pool, Arc::new(environment));
+        Ok(Self { db, follower, target, isolated: BTreeMap::new(), unrecorded: None })
     }
 
     /// Applies the pending migrations, and protects this process's queries from those of the next release.
@@ -104,8 +129,11 @@ impl NodeDatabase {
 
         let mut connection = connect(&self.db.connect_options()).await?;
         let queries = program.all_migrations().iter().flat_map(|(migrations, _)| migrations.queries()).collect();
-        let process = ReleaseProcess { node: me.node.as_str(), generation: me.generation, version: program.version };
-        releases::record(&mut connection, &schema.to_string(), process, &queries).await?;
+        let own = OwnQueries { store: schema.clone(), me: me.clone(), version: program.version.to_owned(), queries };
+        let is_read_only = store.engine.is_read_only();
+        if !is_read_only {
+            own.record(&mut connection).await?;
+        }
         if settings.sql.enforce_schemas {
             for (module, role) in schemas::enforce(&mut connection, schema, &program.modules).await? {
                 let options = schemas::with_role(&self.db.connect_options(), &role);
@@ -114,7 +142,7 @@ impl NodeDatabase {
             }
         }
         // This is no reason to refuse, since `.sqlx` may be out of date, or have the queries of tests and other programs.
-        match find_broken(&mut connection, &queries).await.as_deref() {
+        match find_broken(&mut connection, &own.queries).await.as_deref() {
             Ok([]) => {}
             Ok(broken @ [first, ..]) => {
                 tracing::warn!(
@@ -126,6 +154,9 @@ impl NodeDatabase {
             Err(error) => tracing::warn!(%error, "failed to try the checked queries of this release"),
         }
         let _ = connection.close().await;
+        if is_read_only {
+            self.unrecorded = Some(own);
+        }
         Ok(())
     }
 
@@ -178,7 +209,23 @@ impl NodeDatabase {
     /// Follows the primary, and reports the problems of each module's pool to its supervisor. Never returns.
     pub async fn watch(mut self, supervisors: Vec<Arc<Supervisor>>) {
         let target = self.target.take();
-        tokio::join!(self.follow(target), self.check_health(&supervisors));
+        tokio::join!(self.follow(target), self.check_health(&supervisors), self.record_late());
+    }
+
+    /// Records the queries of a node that has started on a read-only database, once that accepts writes.
+    async fn record_late(&self) {
+        let Some(own) = &self.unrecorded else { return };
+        loop {
+            sleep(UPDATE_INTERVAL).await;
+            if self.follower.is_read_only() {
+                continue;
+            }
+            let record = async { own.record(&mut *self.db.acquire().await?).await };
+            match timeout(RECORD_TIMEOUT, record).await.unwrap_or(Err(sqlx::Error::PoolTimedOut)) {
+                Ok(()) => return,
+                Err(error) => tracing::warn!(%error, "failed to record the checked queries of this release; retrying"),
+            }
+        }
     }
 
     async fn follow(&self, target: Option<PoolTarget>) {

@@ -249,6 +249,11 @@ pub trait StoreEngine: fmt::Debug + Send + Sync {
         false
     }
 
+    /// Returns `true` if the engine is reading from a server that refuses writes, because it has never found another.
+    fn is_read_only(&self) -> bool {
+        false
+    }
+
     /// Asks the engine to check, in the background, whether another server has taken over from its current one.
     fn search_for_primary(&self) {}
 

@@ -53,7 +53,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::server::NamedService;
 
-use super::{Cluster, registrar::Registrar};
+use super::{Cluster, late_registration, registrar::Registrar};
 use crate::node::credentials::NodeCredentials;
 
 /// Interval at which a node checks whether an earlier process with its name has stopped.
@@ -127,22 +127,28 @@ impl Joiner<'_> {
         let view = self.view(&membership);
         let mut tasks = JoinSet::new();
         self.log.spawn(&view.members, &mut tasks);
-        let lease_term = self.spawn_lease_tasks(&view, address, peers, &mut tasks);
+        let lease_term = self.spawn_lease_tasks(&view, address, peers.clone(), &mut tasks);
         let settled = self.spawn_planner(&view, &mut tasks);
         tasks.spawn(announce(self.log.clone(), membership.clone()).boxed());
 
-        // The first renewal brings the state up to date, and shows the leader that this process is running.
-        let mut leadership = self.log.leadership();
-        let mut heads = self.log.head();
-        tokio::select! {
-            _ = heads.wait_for(Option::is_some) => {}
-            _ = leadership.wait_for(|leadership| leadership.outage.is_some()) => {}
-        }
         let registrar = self.registrar(&view, build);
-        registrar.pause_taken_over_store().await?;
-        let joined_at = registrar.register().await?;
+        // A store that has been taken over must be paused before anything runs on it.
+        let (joined_at, placement) = if self.log.was_read_only() && !self.log.is_taken_over() {
+            (None, late_registration::start(&registrar, &peers, &mut tasks).await?)
+        } else {
+            self.first_renewal().await;
+            registrar.pause_taken_over_store().await?;
+            (Some(registrar.register().await?), self.log.state())
+        };
         registrar.keep_indexes_verified(&mut tasks);
-        tasks.spawn(registrar.stay_registered(Arc::clone(&self.info)).boxed());
+        let info = Arc::clone(&self.info);
+        let registration = async move {
+            if joined_at.is_none() {
+                registrar.register_late().await;
+            }
+            registrar.stay_registered(info).await;
+        };
+        tasks.spawn(registration.boxed());
         Ok(Cluster {
             me: self.log.me().clone(),
             advertise: self.settings.cluster.advertise.clone(),
@@ -157,10 +163,21 @@ impl Joiner<'_> {
             credentials: self.credentials,
             front,
             joined_at,
+            placement,
             shutting_down: CancellationToken::new(),
             ended: CancellationToken::new(),
             _tasks: tasks,
         })
+    }
+
+    /// Waits for the renewal that brings the state up to date, and shows the leader that this process is running.
+    async fn first_renewal(&self) {
+        let mut leadership = self.log.leadership();
+        let mut heads = self.log.head();
+        tokio::select! {
+            _ = heads.wait_for(Option::is_some) => {}
+            _ = leadership.wait_for(|leadership| leadership.outage.is_some()) => {}
+        }
     }
 
     /// Waits up to a lease for an earlier process with this node's name to stop.

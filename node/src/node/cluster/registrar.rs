@@ -51,36 +51,57 @@ fn incompatible(rejected: &[Incompatibility]) -> StartError {
     StartError::Incompatible { problems: problems.join("; "), overrides: overrides.join(", ") }
 }
 
+/// The results of the checks that only depend on the store.
+struct StoreFindings {
+    verified_indexes: Vec<String>,
+    unbuildable: Vec<Incompatibility>,
+    stored: StoredModules,
+}
+
 impl Registrar {
+    /// Fails if the cluster would reject this program. This writes nothing.
+    pub(super) async fn check_program(&self) -> Result<(), StartError> {
+        self.compare(&self.log.current_state(), &self.inspect_store().await?).await.map(drop)
+    }
+
+    async fn inspect_store(&self) -> Result<StoreFindings, StartError> {
+        Ok(StoreFindings {
+            verified_indexes: self.verify_indexes().await?,
+            unbuildable: self.check_indexes().await?,
+            stored: self.stored_modules().await?,
+        })
+    }
+
+    /// Returns the incompatibilities that the node's settings allow, and fails if there are others.
+    async fn compare(&self, state: &State, findings: &StoreFindings) -> Result<Vec<Incompatibility>, StartError> {
+        let Registration { node, record, .. } = &self.registration;
+        let mut found = self.versions.incompatibilities(state, node, record, &self.interfaces, cfg!(dev_profile));
+        // A running node and the store can both reveal the same rename.
+        for rename in renames_in_store(state, node, record, &findings.stored) {
+            if found.iter().all(|it| it.allowed_by != rename.allowed_by) {
+                found.push(rename);
+            }
+        }
+        found.extend(self.check_removed_methods(state).await?);
+        found.extend(self.check_stored_calls(state).await?);
+        found.extend(findings.unbuildable.iter().cloned());
+        let (allowed, rejected): (Vec<_>, Vec<_>) =
+            found.into_iter().partition(|it| record.overrides.contains(&it.allowed_by));
+        if rejected.is_empty() { Ok(allowed) } else { Err(incompatible(&rejected)) }
+    }
+
     /// Registers this node and returns the index of the resulting log entry.
     pub(super) async fn register(&self) -> Result<u64, StartError> {
-        let Registration { node, record, .. } = &self.registration;
-        let verified_indexes = self.verify_indexes().await?;
-        let unbuildable = self.check_indexes().await?;
-        let stored = self.stored_modules().await?;
+        let findings = self.inspect_store().await?;
         let deadline = Instant::now() + self.timeout;
         loop {
             let state = self.log.current_state();
-            let mut found = self.versions.incompatibilities(&state, node, record, &self.interfaces, cfg!(dev_profile));
-            // A running node and the store can both reveal the same rename.
-            for rename in renames_in_store(&state, node, record, &stored) {
-                if found.iter().all(|it| it.allowed_by != rename.allowed_by) {
-                    found.push(rename);
-                }
-            }
-            found.extend(self.check_removed_methods(&state).await?);
-            found.extend(self.check_stored_calls(&state).await?);
-            found.extend(unbuildable.iter().cloned());
-            let (allowed, rejected): (Vec<_>, Vec<_>) =
-                found.into_iter().partition(|it| record.overrides.contains(&it.allowed_by));
-            if !rejected.is_empty() {
-                return Err(incompatible(&rejected));
-            }
+            let allowed = self.compare(&state, &findings).await?;
             // Only send the interfaces that the log doesn't have yet, to keep the entry small.
             let new = self.interfaces.iter().filter(|(digest, _)| !state.interfaces.contains_key(*digest));
             let new_interfaces = new.map(|(digest, interface)| (digest.clone(), interface.clone())).collect();
             let mut registration = Registration { new_interfaces, compared: state.index, ..self.registration.clone() };
-            registration.record.verified_indexes.clone_from(&verified_indexes);
+            registration.record.verified_indexes.clone_from(&findings.verified_indexes);
             match self.log.propose_own(Command::Register(registration)).await {
                 Ok(Ok(index)) => {
                     for Incompatibility { problem, allowed_by } in allowed {
@@ -118,6 +139,16 @@ impl Registrar {
             Err(error) => error.to_string(),
         };
         Err(StartError::Cluster(format!("failed to pause the deliveries in a database that was taken over: {error}")))
+    }
+
+    /// Registers this node once the store accepts writes.
+    pub(super) async fn register_late(&self) {
+        // The log owns the sender, so this cannot fail.
+        let _ = self.log.head().wait_for(Option::is_some).await;
+        while let Err(error) = self.register().await {
+            tracing::error!(%error, "failed to register; retrying");
+            sleep(RETRY_DELAY).await;
+        }
     }
 
     /// Registers this node again whenever the log lacks it. Never returns.

@@ -136,7 +136,7 @@ impl Log {
     pub async fn open(options: LogOptions) -> Result<Self, OpenError> {
         let deadline = Instant::now() + options.timeout;
         let tables = &options.tables;
-        let (is_taken_over, first_instance) = loop {
+        let (is_taken_over, instance) = loop {
             let owner = options.retry(deadline, || tables.owner()).await?;
             let is_released = owner.as_ref().map(|owner| owner.name.is_empty());
             options.check_owner(owner.unwrap_or_default())?;
@@ -146,6 +146,7 @@ impl Log {
             }
             options.retry(deadline, || options.create(identity.clone())).await?;
         };
+        let first_instance = if tables.0.engine.is_read_only() { None } else { Some(instance) };
         let (replica, _) = options.retry(deadline, || follow::load(tables)).await?;
 
         // The clock makes generations increase even if the log has forgotten the previous process.
@@ -180,6 +181,12 @@ impl Log {
             changes: Default::default(),
             me,
         })))
+    }
+
+    /// Reads the addresses of the other nodes that have renewed a lease at some time.
+    pub async fn other_addresses(&self) -> Result<Vec<SocketAddr>, StoreError> {
+        let rows = self.0.tables.leases().await?.leases;
+        Ok(rows.into_iter().filter(|row| row.process.node != self.0.me.node).filter_map(|row| row.address).collect())
     }
 
     /// Returns the address of an earlier process with this node's name, if there is one that still responds.

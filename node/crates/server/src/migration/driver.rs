@@ -124,6 +124,8 @@ pub struct DriverDeps {
     pub me: Incarnation,
     pub trust: NodeTls,
     pub log: Log,
+    /// The state that says which modules this node hosts.
+    pub placement: watch::Receiver<Arc<State>>,
     pub membership: Membership,
     /// The term number of the node's current lease, or `None` if the node is not allowed to serve exclusive modules.
     pub lease: watch::Receiver<Option<u64>>,
@@ -269,7 +271,7 @@ impl ModuleDriver {
         Self {
             core: MigrationCore::new(deps.me.clone(), classes, deps.handover_timeout)
                 .serving_copies(probes::is_broken(SafetyRule::TargetWaitsForRelease)),
-            state: deps.log.state(),
+            state: deps.placement.clone(),
             members: deps.membership.members(),
             deps,
             modules,

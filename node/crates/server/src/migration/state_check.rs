@@ -143,9 +143,11 @@ impl StateCheck {
     }
 
     /// Runs the check if this node needs one, and returns once the placement log has recorded that it passed.
-    pub async fn pass(mut self, joined_at: u64) {
+    pub async fn pass(mut self) {
         // Our own record is only up to date once the registration entry has been applied.
-        if self.state.wait_for(|state| state.index >= joined_at).await.is_err() {
+        let is_registered =
+            |state: &Arc<State>| state.nodes.get(&self.me.node).is_some_and(|it| it.generation >= self.me.generation);
+        if self.state.wait_for(is_registered).await.is_err() {
             return;
         }
         if !self.state.borrow().nodes.get(&self.me.node).is_some_and(|record| record.needs_state_check) {

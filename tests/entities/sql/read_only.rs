@@ -1,0 +1,113 @@
+//! INV-35: a node starts on a read-only database, and joins its cluster once that accepts writes.
+
+use axum::{Router, extract::State, routing::get};
+use outpost::{Db, web};
+use outpost_tests::scrape;
+
+use super::*;
+
+async fn site(db: Db) -> Result<Router, BoxError> {
+    let count = async |State(db): State<Db>| -> web::Result<String> {
+        Ok(sqlx::query_scalar("SELECT count(*)::text FROM orders").fetch_one(&db).await?)
+    };
+    Ok(Router::new().route("/count", get(count)).with_state(db))
+}
+
+/// Starts a cluster whose database has one order, which has been dealt with.
+async fn start(count: usize, database: &Postgres) -> TestCluster {
+    let setup = nodes(count).set("store.url", &database.url()).set("health.listen", "127.0.0.1:0");
+    let cluster = setup.start(|| orders::app().add(Module::web("site", site))).await;
+    cluster.handle::<orders::SendersHandle>("n1").place(1, 1).await.unwrap();
+    cluster.wait_idle().await;
+    cluster
+}
+
+async fn set_read_only(database: &Postgres, value: &str) {
+    database.sql(&format!("ALTER SYSTEM SET default_transaction_read_only = {value}")).await;
+    database.sql("SELECT pg_reload_conf()").await;
+    wait_for_rows(database, "SHOW default_transaction_read_only", &[value]).await;
+}
+
+async fn orders_at(cluster: &TestCluster, node: &str) -> (u16, String) {
+    scrape::probe(cluster.node(node).ingress_address(), "/count").await.unwrap()
+}
+
+async fn readiness(cluster: &TestCluster, node: &str) -> u16 {
+    scrape::probe(cluster.node(node).health_address().unwrap(), "/readyz").await.unwrap().0
+}
+
+async fn wait_until_ready(cluster: &TestCluster, node: &str) {
+    until("the node to be ready", async || match readiness(cluster, node).await {
+        200 => Ok(()),
+        status => Err(status.to_string()),
+    })
+    .await;
+}
+
+/// Places a second order, and checks that all deliveries of both have taken effect.
+async fn check_writes(cluster: &TestCluster, node: &str, database: &Postgres) {
+    cluster.hosts_of("site", cluster.node_names().len()).await;
+    let front: orders::SendersHandle = cluster.handle(node);
+    until("a write", async || front.place(2, 1).await.map_err(|error| error.to_string())).await;
+    wait_for_rows(database, "SELECT id, count(*) FROM effects GROUP BY id ORDER BY id", &["1|3", "2|3"]).await;
+}
+
+#[tokio::test]
+async fn only_node_serves_reads_and_then_writes() {
+    let database = Postgres::start().await;
+    let mut cluster = start(1, &database).await;
+    cluster.stop("n1").await;
+    set_read_only(&database, "on").await;
+
+    cluster.add("n2").await;
+    assert_eq!(orders_at(&cluster, "n2").await, (200, "1".to_owned()));
+    wait_until_ready(&cluster, "n2").await;
+    cluster
+        .wait_until("a report", |view| match view.problems.iter().any(|problem| problem.contains("read-only")) {
+            true => Ok(()),
+            false => Err(format!("{:?}", view.problems)),
+        })
+        .await;
+
+    set_read_only(&database, "off").await;
+    let reads = async {
+        loop {
+            assert_eq!(orders_at(&cluster, "n2").await.0, 200);
+        }
+    };
+    tokio::select! {
+        () = check_writes(&cluster, "n2", &database) => {}
+        () = reads => {}
+    }
+}
+
+#[tokio::test]
+async fn node_replaces_a_peer_that_cannot_write_either() {
+    let database = Postgres::start().await;
+    let mut cluster = start(2, &database).await;
+    set_read_only(&database, "on").await;
+    cluster.kill("n2");
+    cluster.restart("n2").await;
+    assert_eq!(orders_at(&cluster, "n2").await, (200, "1".to_owned()));
+    wait_until_ready(&cluster, "n2").await;
+
+    set_read_only(&database, "off").await;
+    check_writes(&cluster, "n2", &database).await;
+}
+
+#[tokio::test]
+async fn node_on_a_replica_does_not_replace_one_on_the_primary() {
+    let primary = Postgres::start().await;
+    let mut cluster = start(1, &primary).await;
+    let standby = primary.standby().await;
+    cluster.set("store.url", &standby.url());
+    cluster.add("n2").await;
+    assert_eq!(orders_at(&cluster, "n2").await, (200, "1".to_owned()));
+    cluster
+        .wait_until_at("n1", "a report", |view| {
+            let is_reported = view.problems.iter().any(|problem| problem.contains("although node `n1` can write"));
+            is_reported.then_some(()).ok_or_else(|| format!("{:?}", view.problems))
+        })
+        .await;
+    assert_eq!(readiness(&cluster, "n2").await, 503);
+}
