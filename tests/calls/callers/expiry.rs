@@ -2,7 +2,11 @@
 
 use std::net::SocketAddr;
 
-use axum::{body::Body, response::Html, routing::get};
+use axum::{
+    body::Body,
+    response::{Html, Sse, sse::Event},
+    routing::{get, post},
+};
 use futures_util::{SinkExt as _, StreamExt as _, future::join_all, stream};
 use http::Version;
 use http_body_util::BodyExt as _;
@@ -17,13 +21,14 @@ use tokio_tungstenite::{
 use super::*;
 use crate::web;
 
-async fn event_stream_breaks(at: SocketAddr, token: &str, path: &str, version: Version) {
+async fn event_stream_breaks(at: SocketAddr, token: &str, route: &str, version: Version) {
     let mut tasks = JoinSet::new();
-    let request = web::ask("GET", path).version(version).header("authorization", format!("Bearer {token}"));
+    let (verb, path) = route.split_once(' ').unwrap();
+    let request = web::ask(verb, path).version(version).header("authorization", format!("Bearer {token}"));
     let mut response = web::send(at, request.body(Body::empty()).unwrap(), &mut tasks).await;
     assert_eq!(response.headers()["content-type"], "text/event-stream");
     response.frame().await.unwrap().unwrap();
-    assert!(within("the end of the event stream", response.collect()).await.is_err(), "{path} looks complete");
+    assert!(within("the end of the event stream", response.collect()).await.is_err(), "{route} looks complete");
 }
 
 async fn socket_closes(at: SocketAddr, token: &str) {
@@ -59,7 +64,9 @@ async fn streams_end_when_their_token_expires() {
     let files = AuthFiles::new("[site]\nclients = [\"token\"]\n[kinds]\nclients = [\"token\"]");
     let site = async || {
         let page = async |_: Live| Html("<!doctype html><p>Hello");
-        Ok::<_, BoxError>(web::router().route("/page", get(page)))
+        let answer =
+            async || Sse::new(stream::iter([Ok::<_, BoxError>(Event::default().data("a"))]).chain(stream::pending()));
+        Ok::<_, BoxError>(web::router().route("/page", get(page)).route("/answer", post(answer)))
     };
     // The expiry must not depend on which claims the modules get to see.
     let setup = files.cluster(2).set("auth.jwt.shop.leeway", "0s").set("auth.jwt.shop.claims", "[]");
@@ -71,9 +78,10 @@ async fn streams_end_when_their_token_expires() {
     join_all(["n1", "n2"].map(async |node| {
         let at = cluster.node(node).ingress_address();
         tokio::join!(
-            event_stream_breaks(at, &token, "/events", Version::HTTP_11),
-            event_stream_breaks(at, &token, "/events", Version::HTTP_2),
-            event_stream_breaks(at, &token, "/page?outpost-live=open", Version::HTTP_11),
+            event_stream_breaks(at, &token, "GET /events", Version::HTTP_11),
+            event_stream_breaks(at, &token, "GET /events", Version::HTTP_2),
+            event_stream_breaks(at, &token, "GET /page?outpost-live=open", Version::HTTP_11),
+            event_stream_breaks(at, &token, "POST /answer", Version::HTTP_11),
             socket_closes(at, &token),
             grpc_stream_fails(at, &token),
             endless_upload_fails(at, &token),

@@ -253,8 +253,8 @@ impl WebIngress {
         let mut body = PageBody { body, close_signal: None, _permit: None };
         if web::is_event_stream(&head) {
             let permit = self.sockets.permit(remote.address)?;
+            body.body = until(token_expiry, body.body);
             if web::is_endless(&head, verb) {
-                body.body = until(token_expiry, body.body);
                 body.close_signal = Some(async move { permit.close_signal().await }.boxed());
             } else {
                 body._permit = Some(permit);
