@@ -15,7 +15,7 @@ use std::{
     sync::LazyLock,
 };
 
-use outpost_testkit::until;
+use outpost_testkit::{until, within};
 use tempfile::TempDir;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 
@@ -207,9 +207,9 @@ impl Postgres {
         // On the shared server, another test may create the role first.
         let role =
             "DO $$ BEGIN CREATE ROLE shop LOGIN; EXCEPTION WHEN duplicate_object OR unique_violation THEN END $$";
-        self.as_admin("postgres", role).await.expect("failed to create role");
+        within("a new role", self.as_admin("postgres", role)).await.expect("failed to create role");
         let database = format!("CREATE DATABASE {} OWNER shop TEMPLATE template0", self.database);
-        self.as_admin("postgres", &database).await.expect("failed to create database");
+        within("a new database", self.as_admin("postgres", &database)).await.expect("failed to create database");
     }
 
     /// Appends settings to the configuration file. They take effect on the next start.

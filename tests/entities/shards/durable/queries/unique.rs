@@ -25,7 +25,7 @@ async fn callers_on_two_nodes_race_for_values(engine: Engine) {
     for number in 0..VALUES * 8 {
         claims.insert(format!("{}-{number}", number % VALUES), with_email(&(number % VALUES).to_string()));
     }
-    let results = join_all(claims.iter().map(|(key, card)| cards.set(key, card))).await;
+    let results = within("the claims", join_all(claims.iter().map(|(key, card)| cards.set(key, card)))).await;
     let mut winners = Model::new();
     for ((key, card), result) in claims.into_iter().zip(results) {
         if let Err(error) = &result {
