@@ -132,7 +132,7 @@ impl Call {
 
     #[doc(hidden)]
     pub fn of_rust_method<A: MethodArgs>(request: JsonRequest<A>) -> Self {
-        let encoded = request.to_stored();
+        let encoded = request.to_wire();
         let canonical_form: CanonicalForm = |encoded| JsonRequest::<A>::from_wire(encoded)?.canonical_args();
         Self { canonical_form: Some(canonical_form), ..Self::encoded(A::PATH, request.key, encoded) }
     }

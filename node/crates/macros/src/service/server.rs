@@ -185,6 +185,7 @@ fn invocation(
     let metadata =
         method.takes_metadata().then(|| quote! { let mut request = request; let metadata = request.take_metadata(); });
     let is_write = matches!(method.parameters.first(), Some(Parameter::Entity { is_mutable: true, .. }));
+    let is_sent = if method.reply().is_none() { quote!(request.is_typed) } else { quote!(false) };
     let must_encode = if is_write && method.reply().is_none() { quote!(request.is_decoded) } else { quote!(false) };
     let result = match refusal {
         Some(refusal) => quote! { <#declared as __outpost::MethodResult<#value, #refusal>>::into_result(returned) },
@@ -192,8 +193,8 @@ fn invocation(
     };
     let refusal_codec = method.output.refusal_codec();
     let response = match item {
-        Some(_) => quote! { __outpost::respond_with_stream::<#args, _, _>(#result, &#refusal_codec) },
-        None => quote! { __outpost::respond::<#args, _, _>(#result, &#refusal_codec, #must_encode) },
+        Some(_) => quote! { __outpost::respond_with_stream::<#args, _, _>(#result, &#refusal_codec, #is_sent) },
+        None => quote! { __outpost::respond::<#args, _, _>(#result, &#refusal_codec, #is_sent, #must_encode) },
     };
     quote! {
         #metadata

@@ -1,8 +1,9 @@
 //! Converts the values of Rust services to and from JSON, and checks that doing so doesn't change them (INV-5).
 
+mod debug_form;
+
 use std::{fmt::Debug, marker::PhantomData, sync::LazyLock};
 
-use indexmap::IndexMap;
 use memchr::memmem::Finder;
 use outpost_proto::signature::TypeSchema;
 use serde::{Serialize, de::DeserializeOwned};
@@ -32,10 +33,10 @@ pub struct Codec<T> {
     canonical_form: fn(&T) -> serde_json::Result<Vec<u8>>,
     append: fn(&T, &mut Vec<u8>) -> Result<(), JsonError>,
     parse: fn(&[u8]) -> Result<T, JsonError>,
-    debug: fn(&T) -> String,
+    debug: fn(&T) -> &dyn Debug,
     schema: fn() -> TypeSchema,
     equals: Equals<T>,
-    /// Whether [`Codec::check`] is enabled, which is the case if the application is built with debug assertions.
+    /// Whether [`Codec::check`] also covers local calls, which is the case if the application has debug assertions.
     is_checked: bool,
 }
 
@@ -62,7 +63,7 @@ pub const fn codec<T: Value>(is_checked: bool, equals: Equals<T>) -> Codec<T> {
         canonical_form: canonical::of_value::<T>,
         append: json::append,
         parse: json::parse,
-        debug: |value| format!("{value:#?}"),
+        debug: |value| value,
         schema: schema::describe::<T>,
         equals,
         is_checked,
@@ -108,34 +109,33 @@ impl<T> Codec<T> {
         (self.schema)()
     }
 
-    /// In development and tests, checks that a value would arrive unchanged on another node.
+    /// Checks that a value would arrive unchanged on another node. A release build only does so if it `is_sent` there.
     #[inline]
-    pub fn check(&self, value: &T) -> Result<(), Unsendable> {
-        if self.is_checked { self.round_trip(value) } else { Ok(()) }
+    pub fn check(&self, value: &T, is_sent: bool) -> Result<(), Unsendable> {
+        if is_sent || self.is_checked { self.append_checked(value, &mut Vec::new()) } else { Ok(()) }
     }
 
-    /// Like [`Codec::check`], but in every build.
-    pub fn round_trip(&self, value: &T) -> Result<(), Unsendable> {
-        self.compare(value, &self.decode(&self.encode(value)?).map_err(Unsendable::Unreadable)?)
+    /// Like [`Codec::append`], but fails unless the value will be read back unchanged.
+    pub fn append_checked(&self, value: &T, out: &mut Vec<u8>) -> Result<(), Unsendable> {
+        let start = out.len();
+        self.append(value, out)?;
+        self.compare(value, &self.decode(&out[start..]).map_err(Unsendable::Unreadable)?)
     }
 
     fn compare(&self, value: &T, copy: &T) -> Result<(), Unsendable> {
-        // `PartialEq` says nothing about a value that is not equal to itself.
-        let is_equal = self.equals.filter(|equals| equals(value, value)).map(|equals| equals(value, copy));
-        if is_equal == Some(true) {
+        if self.equals.is_some_and(|equals| equals(value, copy)) {
             return Ok(());
         }
-        match changed_line(&(self.debug)(value), &(self.debug)(copy)) {
-            Some(line) => Err(Unsendable::Changed(line.to_owned())),
-            None if is_equal == Some(false) => Err(Unsendable::Unequal),
-            None => Ok(()),
+        if let Some(field) = debug_form::changed_field((self.debug)(value), (self.debug)(copy)) {
+            return Err(Unsendable::Changed(field));
         }
+        // `PartialEq` says nothing about a value that is not equal to itself.
+        if self.equals.is_some_and(|equals| equals(value, value)) { Err(Unsendable::Unequal) } else { Ok(()) }
     }
 
     /// Checks and encodes an event, which is sent without an envelope.
     pub fn write_event(&self, name: &str, event: &T, out: &mut Vec<u8>) -> Result<(), Status> {
-        let written = self.round_trip(event).and_then(|()| Ok(self.append(event, out)?));
-        written.map_err(|error| error.into_status("event", name))
+        self.append_checked(event, out).map_err(|error| error.into_status("event", name))
     }
 
     pub fn read_event(&self, name: &str, json: &[u8]) -> Result<T, Status> {
@@ -167,21 +167,6 @@ impl Unsendable {
             name.trim_start_matches('/')
         ))
     }
-}
-
-/// Compares two values in their `{:#?}` form, and returns the name of a field that differs.
-///
-/// The order of the lines is ignored, because hash maps and sets iterate in a different order after a round trip.
-fn changed_line<'a>(value: &'a str, copy: &'a str) -> Option<&'a str> {
-    let mut surplus: IndexMap<&str, i64> = IndexMap::new();
-    for line in value.lines() {
-        *surplus.entry(line).or_default() += 1;
-    }
-    for line in copy.lines() {
-        *surplus.entry(line).or_default() -= 1;
-    }
-    let (line, _) = surplus.into_iter().find(|(_, count)| *count != 0)?;
-    Some(line.split_once(": ").map_or(line, |(name, _)| name).trim().trim_end_matches(','))
 }
 
 #[cfg(test)]

@@ -72,7 +72,11 @@ pub(super) struct Envelope {
 }
 
 impl Envelope {
-    fn write<T>(key: Option<&Key>, codec: &Codec<T>, value: &T, out: &mut Vec<u8>) -> Result<(), JsonError> {
+    fn write<E>(
+        key: Option<&Key>,
+        out: &mut Vec<u8>,
+        json: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
+    ) -> Result<(), E> {
         if let Some(key) = key {
             encode_key(1, WireType::LengthDelimited, out);
             encode_varint(key.as_bytes().len() as u64, out);
@@ -81,7 +85,7 @@ impl Envelope {
         encode_key(2, WireType::LengthDelimited, out);
         // The length goes in front of the JSON, and is only known afterwards.
         let start = out.len();
-        codec.append(value, out)?;
+        json(out)?;
         let end = out.len();
         encode_varint((end - start) as u64, out);
         let length_size = out.len() - end;
@@ -113,13 +117,15 @@ pub struct JsonRequest<A> {
     pub args: A,
     /// Whether the request arrived as JSON, in which case the response is going to be encoded too.
     pub is_decoded: bool,
+    /// Whether that JSON comes from a handle or a stored call, so that the response is going to be decoded as well.
+    pub is_typed: bool,
     metadata: Option<Box<CallMetadata>>,
 }
 
 impl<A> JsonRequest<A> {
     #[inline]
     pub fn new(key: Option<Key>, args: A) -> Self {
-        Self { key, args, is_decoded: false, metadata: None }
+        Self { key, args, is_decoded: false, is_typed: false, metadata: None }
     }
 
     #[inline]
@@ -141,13 +147,7 @@ impl<A: MethodArgs> JsonRequest<A> {
     /// In development and tests, checks that the arguments would arrive unchanged on another node.
     #[inline]
     pub fn check(&self) -> Result<(), Status> {
-        A::CODEC.check(&self.args).map_err(unsendable_arguments::<A>)
-    }
-
-    /// Encodes the request of a stored call. In every build, this fails unless the arguments will be read back unchanged.
-    pub fn to_stored(&self) -> Result<Vec<u8>, Status> {
-        A::CODEC.round_trip(&self.args).map_err(unsendable_arguments::<A>)?;
-        self.to_wire()
+        A::CODEC.check(&self.args, false).map_err(unsendable_arguments::<A>)
     }
 
     /// Returns the canonical form of the arguments.
@@ -166,7 +166,8 @@ pub(super) fn unsendable_response<A: MethodArgs>(error: impl Into<Unsendable>) -
 
 impl<A: MethodArgs> Encode for JsonRequest<A> {
     fn write_wire(&self, out: &mut Vec<u8>) -> Result<(), Status> {
-        Envelope::write(self.key(), &A::CODEC, &self.args, out).map_err(unsendable_arguments::<A>)?;
+        Envelope::write(self.key(), out, |out| A::CODEC.append_checked(&self.args, out))
+            .map_err(unsendable_arguments::<A>)?;
         prost::encoding::bool::encode(3, &true, out);
         Ok(())
     }
@@ -191,7 +192,7 @@ impl<A: MethodArgs> Decode for JsonRequest<A> {
             Status::new(if envelope.typed { Code::Internal } else { Code::InvalidArgument }, describe(error))
         })?;
         let key = (!envelope.key.is_empty()).then(|| Key::new(&envelope.key));
-        Ok(Self { key, args, is_decoded: true, metadata: None })
+        Ok(Self { key, args, is_decoded: true, is_typed: envelope.typed, metadata: None })
     }
 }
 
@@ -222,7 +223,7 @@ impl<A, T> JsonResponse<A, T> {
 
 impl<A: Returns<T>, T: Send + Sync> Encode for JsonResponse<A, T> {
     fn write_wire(&self, out: &mut Vec<u8>) -> Result<(), Status> {
-        Envelope::write(None, &A::RESPONSE, &self.0, out).map_err(unsendable_response::<A>)
+        Envelope::write(None, out, |out| A::RESPONSE.append(&self.0, out)).map_err(unsendable_response::<A>)
     }
 
     fn size_hint(&self) -> usize {

@@ -57,8 +57,9 @@ pub trait Refusal: Error + Send + Sync + Sized + 'static {
     /// The status is `INTERNAL` if the refusal cannot be serialized. The message is truncated to 1 KiB, and the value is
     /// left out if its JSON is larger than 10 KiB.
     fn to_status(&self) -> Status {
-        match Self::CODEC.check(self).and_then(|()| Ok(Self::CODEC.encode(self)?)) {
-            Ok(json) => refusal::to_status(self.to_string(), String::from_utf8_lossy(&json).into(), self.http_status()),
+        let mut json = Vec::new();
+        match Self::CODEC.append_checked(self, &mut json) {
+            Ok(()) => refusal::to_status(self.to_string(), String::from_utf8_lossy(&json).into(), self.http_status()),
             Err(error) => error.into_status("refusal", std::any::type_name::<Self>()),
         }
     }
