@@ -37,7 +37,7 @@ use tokio::{
 };
 
 use http_client::Client;
-use pricing::{Basket, PricingHandle, proto::BasketsHandle};
+use pricing::{Basket, Draft, PricingCall, PricingHandle, proto::BasketsHandle};
 
 const ROUNDS: usize = 21;
 const ROUND_TIME: Duration = Duration::from_millis(300);
@@ -52,6 +52,7 @@ fn main() -> Result<(), BoxError> {
     }
     println!("| Work | Measured | Baseline | Ratio (quartiles) | Target |\n|---|---|---|---|---|");
     runtime(1)?.block_on(local_calls())?;
+    runtime(1)?.block_on(checked_encoding());
     runtime(2)?.block_on(remote_calls());
     runtime(1)?.block_on(json_requests())
 }
@@ -107,6 +108,28 @@ async fn local_calls() -> Result<(), BoxError> {
     )
     .await;
     Ok(())
+}
+
+/// Returns the CPU time that `encode` takes for a basket, in nanoseconds per line.
+fn cpu_per_line<T>(lines: u32, encode: impl Fn(Basket) -> T) -> f64 {
+    const TOTAL_LINES: u32 = 20_000;
+    let baskets = vec![Basket::of(lines); (TOTAL_LINES / lines) as usize];
+    let started = ProcessTime::now();
+    for basket in baskets {
+        black_box(encode(basket));
+    }
+    started.elapsed().as_nanos() as f64 / f64::from(TOTAL_LINES)
+}
+
+/// The cost of checking that a value which is stored or sent will be read back unchanged.
+async fn checked_encoding() {
+    for lines in [1, 1000] {
+        let unchecked = async || cpu_per_line(lines, |basket| serde_json::to_vec(&basket));
+        let work = |kind| format!("Encoding {lines} lines {kind}, vs. serde_json (CPU ns per line)");
+        compare(&work("with PartialEq"), "", async || cpu_per_line(lines, PricingCall::price), unchecked).await;
+        let by_debug = async || cpu_per_line(lines, |basket| PricingCall::price_draft(Draft(basket)));
+        compare(&work("without PartialEq"), "", by_debug, unchecked).await;
+    }
 }
 
 /// Runs callers that each return how many calls they made before the given time, and returns the calls per second.

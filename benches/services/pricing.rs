@@ -9,7 +9,7 @@ pub(crate) mod proto {
     tonic::include_proto!("basket");
 }
 
-#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Basket {
     user_id: String,
@@ -17,7 +17,7 @@ pub(crate) struct Basket {
     total_cents: u32,
 }
 
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Line {
     product_id: String,
@@ -50,12 +50,20 @@ impl Basket {
     }
 }
 
+/// A basket that can only be compared by its `Debug` output.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Draft(pub(crate) Basket);
+
 struct Pricing;
 
 #[outpost::service]
 impl Pricing {
     pub async fn price(&self, basket: Basket) -> Basket {
         basket.priced()
+    }
+
+    pub async fn price_draft(&self, draft: Draft) -> Draft {
+        Draft(draft.0.priced())
     }
 }
 

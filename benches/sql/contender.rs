@@ -2,7 +2,7 @@
 
 use std::{
     any::Any,
-    env,
+    env, fs,
     net::{Ipv4Addr, SocketAddr},
     path::Path,
     time::Duration,
@@ -10,7 +10,7 @@ use std::{
 
 use outpost_proto::admin::v1::PauseMethodRequest;
 use outpost_testkit::until;
-use outpost_tests::{ports, postgres::Postgres, processes::Fleet, proxy::Proxy};
+use outpost_tests::{authority::Authority, ports, postgres::Postgres, processes::Fleet, proxy::Proxy};
 use sqlx::{Connection as _, PgConnection};
 use tokio::{
     net::TcpStream,
@@ -33,6 +33,8 @@ const TABLES: &str = "SET ROLE shop; \
 pub(crate) enum Link {
     Direct,
     Proxied,
+    /// TLS with a private CA, which Outpost enforces with a tunnel.
+    Verified,
 }
 
 pub(crate) struct Contender {
@@ -46,8 +48,12 @@ pub(crate) struct Contender {
 
 /// Starts a database, and returns it with the URL that the server is to use.
 async fn start_database(link: Link) -> (Postgres, Option<Proxy>, String) {
-    let database = Postgres::with("").await;
+    let mut database = Postgres::with("").await;
     database.sql(TABLES).await;
+    if link == Link::Verified {
+        let url = enable_tls(&mut database).await;
+        return (database, None, url);
+    }
     let mut proxy = None;
     let mut port = database.port;
     if link == Link::Proxied {
@@ -55,6 +61,20 @@ async fn start_database(link: Link) -> (Postgres, Option<Proxy>, String) {
     }
     let url = database.url_at(port);
     (database, proxy, url)
+}
+
+/// Gives the server a certificate of a new CA, and returns a URL that verifies it.
+async fn enable_tls(database: &mut Postgres) -> String {
+    let authority = Authority::new();
+    let files = authority.server_files();
+    database.write("server.crt", &fs::read(files.certificate).expect("failed to read the certificate"));
+    database.write("server.key", &fs::read(files.key).expect("failed to read the key"));
+    database.write("root.crt", authority.pem().as_bytes());
+    database.configure("ssl = on");
+    database.crash();
+    database.resume().await;
+    let dir = database.sql("SHOW data_directory").await.remove(0);
+    format!("postgres://shop@localhost:{}/shop?sslmode=verify-full&sslrootcert={dir}/root.crt", database.port)
 }
 
 impl Contender {

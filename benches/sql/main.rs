@@ -68,7 +68,10 @@ fn main() -> ExitCode {
     cli::print_header(&title, &columns);
     for scenario in scenarios {
         match scenario.as_str() {
-            "route" => runtime(1).block_on(route()),
+            "route" => {
+                runtime(1).block_on(route("one query", Link::Direct));
+                runtime(1).block_on(route("one query, with `sslrootcert`", Link::Verified));
+            }
             "trips" => runtime(1).block_on(trips()),
             "job" => runtime(1).block_on(job()),
             "pickup" => runtime(1).block_on(pickup()),
@@ -79,9 +82,9 @@ fn main() -> ExitCode {
 }
 
 /// A route that runs one query.
-async fn route() {
+async fn route(work: &str, link: Link) {
     let mut entries = Vec::new();
-    for contender in [Contender::outpost(1, 10, Link::Direct).await, Contender::plain(10, Link::Direct).await] {
+    for contender in [Contender::outpost(1, 10, link).await, Contender::plain(10, link).await] {
         client::run(contender.address, Post("/query", ""), CLIENTS, Duration::from_secs(1)).await;
         entries.push((Series::new(contender.name, "requests/s"), contender));
     }
@@ -90,7 +93,7 @@ async fn route() {
             series.push(client::run(contender.address, Post("/query", ""), CLIENTS, ROUND_TIME).await.per_second);
         }
     }
-    ratio::print_ratio("route", "one query", &entries[0].0, &entries[1].0, Target::AtLeast(0.95));
+    ratio::print_ratio("route", work, &entries[0].0, &entries[1].0, Target::AtLeast(0.95));
 }
 
 /// Counts the round trips of a transaction, by making each of them take much longer than everything else.
