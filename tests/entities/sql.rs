@@ -88,3 +88,13 @@ async fn session(database: &Postgres, statements: &'static str) -> PgConnection 
     sqlx::raw_sql(statements).execute(&mut connection).await.unwrap();
     connection
 }
+
+/// Waits until a node's status has a problem that contains `part`.
+async fn wait_for_problem(cluster: &TestCluster, node: &str, part: &str) {
+    cluster
+        .wait_until_at(node, part, |view| {
+            let is_reported = view.problems.iter().any(|problem| problem.contains(part));
+            is_reported.then_some(()).ok_or_else(|| format!("{:?}", view.problems))
+        })
+        .await;
+}

@@ -136,7 +136,8 @@ async fn follow(hub: Arc<BroadcastHub>, view: ClusterHandle, links: Links, node:
     let mut first_attempt = Some(attempt);
     let mut may_send = hosts_modules(&view, &node);
     loop {
-        let address = view.members.borrow().get(&node).map(|member| member.address);
+        let members = view.log.related(Arc::clone(&view.members.borrow()));
+        let address = members.get(&node).map(|member| member.address);
         if let Some(address) = address
             && let Err(status) = follower::follow(&hub, links.to(&node, address), first_attempt.take()).await
         {

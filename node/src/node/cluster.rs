@@ -3,7 +3,7 @@
 //! Joining is handled by the `join` module.
 
 pub(super) mod join;
-mod late_registration;
+pub(super) mod late_registration;
 mod registrar;
 
 use std::{
@@ -27,6 +27,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+use self::late_registration::LateRegistration;
 use super::credentials::NodeCredentials;
 
 /// How long a stopping node waits for a peer to come back when none is available.
@@ -90,15 +91,30 @@ pub(crate) struct Cluster {
     credentials: NodeCredentials,
     /// Request handler for the cluster listener.
     front: Frontend,
-    /// Index of the log entry that registered this node, or `None` if the store was read-only.
-    pub(super) joined_at: Option<u64>,
-    /// The state by which this node hosts modules. It is that of the log, unless the store was read-only.
-    pub(super) placement: watch::Receiver<Arc<State>>,
+    pub(super) admission: Admission,
     /// Cancelled when the node starts shutting down.
     shutting_down: CancellationToken,
     /// Cancelled when the node leaves the cluster, after which failures are no longer reported.
     ended: CancellationToken,
     _tasks: JoinSet<()>,
+}
+
+/// How a node has entered its cluster.
+#[derive(Debug)]
+pub(super) enum Admission {
+    /// The log entry at `index` has registered it.
+    Registered { index: u64 },
+    /// The store was read-only.
+    Late(LateRegistration),
+}
+
+impl Admission {
+    pub(super) fn late(&self) -> Option<&LateRegistration> {
+        match self {
+            Self::Registered { .. } => None,
+            Self::Late(late) => Some(late),
+        }
+    }
 }
 
 /// Information that a node publishes over gossip once it is serving.
@@ -119,14 +135,19 @@ impl Cluster {
         is_alone(&self.log.state().borrow())
     }
 
-    /// Waits until this node has a lease and has placed every module, or until another node joins.
+    /// Subscribes to the state by which this node hosts modules.
+    pub(super) fn placement(&self) -> watch::Receiver<Arc<State>> {
+        self.admission.late().map_or_else(|| self.log.state(), |late| late.placement.clone())
+    }
+
+    /// Waits until this node has a lease and has placed every module since the entry `joined_at`, or until another joins.
     ///
     /// This is meant for single-node clusters, where the leader is this node.
-    pub(crate) async fn settled(&self) {
+    pub(crate) async fn settled(&self, joined_at: u64) {
         let mut settled = self.settled.clone();
         let mut state = self.log.state();
         let placed = async {
-            let _ = settled.wait_for(|index| *index >= self.joined_at).await;
+            let _ = settled.wait_for(|index| index.is_some_and(|index| index >= joined_at)).await;
             let _ = self.lease_term.clone().wait_for(Option::is_some).await;
         };
         tokio::select! {

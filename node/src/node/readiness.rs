@@ -4,7 +4,7 @@
 //! few modules, so a mistake such as a wrong password would otherwise go unnoticed until the last old node was gone. To
 //! catch this early, the node first writes to the store and runs each factory once.
 //!
-//! The checks only apply until the node is ready for the first time.
+//! The checks only apply until the node is ready for the first time, and has registered.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use outpost_call::supervision::Supervisor;
 use outpost_cluster::{LeaderContact, Members, Membership, NotReadyReason, lease::recovery::rival};
 use outpost_core::util::Backoff;
 use outpost_placement::{HostingKind, State};
-use outpost_proto::id::{Incarnation, ModuleName};
+use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 use outpost_server::{ClusterHandle, NodeInfo, migration::DriverCommand};
 use outpost_store::node_store::NodeStore;
 use tokio::{
@@ -21,11 +21,11 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+use super::cluster::late_registration::Writer;
+
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time after which a check is reported as a problem, even though its first attempt is still running.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
-/// How long a node that cannot register waits to hear from the others.
-const SEARCH_TIME: Duration = Duration::from_secs(3);
 /// Backoff before each trial run of a factory. Modules that are placed on this node start normally during the first
 /// delay.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
@@ -35,6 +35,8 @@ pub(super) struct Readiness {
     pub(super) me: Incarnation,
     pub(super) view: ClusterHandle,
     pub(super) placement: watch::Receiver<Arc<State>>,
+    /// Set if the node has started on a read-only database.
+    pub(super) writer: Option<watch::Receiver<Writer>>,
     pub(super) membership: Membership,
     pub(super) info: Arc<NodeInfo>,
     pub(super) store: Option<Arc<NodeStore>>,
@@ -63,10 +65,15 @@ impl Readiness {
     async fn wait_for_checks(&self) {
         let started = Instant::now();
         let mut published = None;
-        // Prefer to report a check that has already produced an error.
-        while let Some(reason) = self.pending_checks(started).into_iter().min_by_key(|it| it.error.is_empty()) {
-            let is_problem = !reason.error.is_empty() || started.elapsed() >= REPORT_AFTER;
-            let problem = is_problem.then(|| reason.clone());
+        let mut was_ready = false;
+        loop {
+            // Prefer to report a check that has already produced an error.
+            let reason = self.pending_checks().into_iter().min_by_key(|it| it.error.is_empty());
+            if self.is_registered() && (was_ready || reason.is_none()) {
+                return;
+            }
+            was_ready = reason.is_none();
+            let problem = reason.clone().filter(|it| !it.error.is_empty() || started.elapsed() >= REPORT_AFTER);
             if problem != published {
                 if let Some(NotReadyReason { module, error }) = &problem {
                     let what = module.as_ref().map_or("the cluster", ModuleName::as_str);
@@ -75,9 +82,13 @@ impl Readiness {
                 self.publish(problem.clone());
                 published = problem;
             }
-            *self.info.unready.lock() = Some(reason);
+            *self.info.unready.lock() = reason;
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    fn is_registered(&self) -> bool {
+        self.view.log.current_state().incarnation(&self.me.node).as_ref() == Some(&self.me)
     }
 
     fn publish(&self, unready: Option<NotReadyReason>) {
@@ -87,7 +98,7 @@ impl Readiness {
     }
 
     /// Returns the checks that have not passed yet.
-    fn pending_checks(&self, started: Instant) -> Vec<NotReadyReason> {
+    fn pending_checks(&self) -> Vec<NotReadyReason> {
         let state = Arc::clone(&self.placement.borrow());
         let members = Arc::clone(&self.view.members.borrow());
         let Some(own) = state.nodes.get(&self.me.node).filter(|own| own.generation == self.me.generation) else {
@@ -109,8 +120,10 @@ impl Readiness {
         if state.nodes.iter().all(|(node, record)| *node == self.me.node || record.left) {
             return pending_checks;
         }
-        if self.view.log.current_state().incarnation(&self.me.node).as_ref() != Some(&self.me) {
-            let error = self.read_only_error(&state, &members, started);
+        if let Some(writer) = &self.writer
+            && !self.is_registered()
+        {
+            let error = self.read_only_error(&state, &members, writer.borrow().clone());
             pending_checks.extend(error.map(|error| NotReadyReason { module: None, error }));
             return pending_checks;
         }
@@ -127,16 +140,18 @@ impl Readiness {
 
     /// Like [`Readiness::cluster_error`], but for a node that cannot register. It may only replace nodes that cannot write
     /// either.
-    fn read_only_error(&self, state: &State, members: &Members, started: Instant) -> Option<String> {
-        for process in state.incarnations().filter(|process| *process != self.me) {
-            if members.get(&process.node).is_some_and(|it| (it.alive || it.is_new) && it.lease.is_held()) {
-                return Some(format!(
-                    "its database is read-only, although node `{}` can write; check that `store.url` leads to the primary",
-                    process.node
-                ));
-            }
-        }
-        (started.elapsed() < SEARCH_TIME).then(String::new)
+    fn read_only_error(&self, state: &State, members: &Members, writer: Writer) -> Option<String> {
+        let has_lease =
+            |node: &NodeId| members.get(node).is_some_and(|it| (it.alive || it.is_new) && it.lease.is_held());
+        let node = match writer {
+            Writer::Unknown => return Some(String::new()),
+            Writer::Node(node) => node,
+            // A replica that has fallen behind shows no renewals.
+            Writer::Nobody => state.incarnations().map(|it| it.node).find(|it| *it != self.me.node && has_lease(it))?,
+        };
+        Some(format!(
+            "its database is read-only, although node `{node}` can write; check that `store.url` leads to the primary"
+        ))
     }
 
     /// Returns the reason why this node could not take over from the running nodes. It is an empty string while the node

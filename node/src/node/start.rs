@@ -52,7 +52,7 @@ use super::{
     Node,
     app::App,
     broadcast,
-    cluster::{Cluster, NodeAnnouncement, join::Joiner},
+    cluster::{Admission, Cluster, NodeAnnouncement, join::Joiner},
     conversion::Conversion,
     credentials::NodeCredentials,
     listeners::{NodeListeners, ReservedPort},
@@ -459,7 +459,7 @@ impl<'a> Startup<'a> {
             me: cluster.me.clone(),
             trust: self.credentials.for_nodes.clone(),
             log: cluster.log.clone(),
-            placement: cluster.placement.clone(),
+            placement: cluster.placement(),
             membership: cluster.membership.clone(),
             lease: cluster.lease_term.clone(),
             lease_end: Arc::clone(cluster.log.lease()),
@@ -540,9 +540,12 @@ impl<'a> Startup<'a> {
         self.tasks.spawn_on(following.boxed(), workers.handle());
         // A standalone node has nowhere else to run a module that fails to start, so treat that as a startup failure.
         // The cause is almost always a misconfiguration.
-        if cluster.joined_at.is_some() && cluster.is_alone() && cluster.log.current_state().store.is_settled() {
+        if let Admission::Registered { index } = cluster.admission
+            && cluster.is_alone()
+            && cluster.log.current_state().store.is_settled()
+        {
             let limit = self.settings.node.start_timeout.get();
-            if tokio::time::timeout(limit, cluster.settled()).await.is_ok() {
+            if tokio::time::timeout(limit, cluster.settled(index)).await.is_ok() {
                 workers.around(driver.start_all()).await?;
             }
         }
@@ -609,7 +612,8 @@ impl<'a> Startup<'a> {
         let readiness = Readiness {
             me: cluster.me.clone(),
             view: cluster.view.clone(),
-            placement: cluster.placement.clone(),
+            placement: cluster.placement(),
+            writer: cluster.admission.late().map(|late| late.writer.clone()),
             membership: cluster.membership.clone(),
             info: self.info(),
             store: self.storage.store.clone(),
@@ -628,7 +632,7 @@ impl<'a> Startup<'a> {
         let workers = &self.runtimes.workers;
         let info = Arc::clone(&self.modules.info);
         // No state can be handed over while the store is read-only. The check still runs after the registration.
-        if cluster.joined_at.is_none() {
+        if cluster.admission.late().is_some() {
             info.state_check_passed.set(()).ok();
         }
         let mut state_check = await_state_check(state_check, info).boxed();

@@ -35,9 +35,11 @@ impl Command {
     }
 }
 
+const MAY_BE_COPY: &str = "the database may be a copy of one that is still in use";
+
 /// Returns the reason for pausing a store that may be a copy of the instance `original`. It also identifies the pause.
 fn copy_reason(original: &str) -> String {
-    format!("the database may be a copy of one that is still in use (instance {original})")
+    format!("{MAY_BE_COPY} (instance {original})")
 }
 
 /// Describes a change to the deliveries to `method`.
@@ -53,6 +55,12 @@ impl State {
     #[must_use]
     pub fn is_paused(&self, method: &str) -> bool {
         self.paused_methods.contains_key(method) || self.paused_methods.contains_key(ALL_DELIVERIES)
+    }
+
+    /// Returns `true` if all deliveries are paused because the store may be a copy, rather than by an operator.
+    #[must_use]
+    pub fn is_paused_as_copy(&self) -> bool {
+        self.paused_methods.get(ALL_DELIVERIES).is_some_and(|pause| pause.reason.starts_with(MAY_BE_COPY))
     }
 
     /// Returns `true` if all deliveries are paused only because the store may be a copy of the instance `original`.

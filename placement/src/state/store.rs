@@ -76,6 +76,16 @@ impl StoreLineage {
     pub fn is_copy_of(&self, instance: &str) -> bool {
         self.ancestors.iter().any(|ancestor| ancestor == instance) && !self.replaced.contains(instance)
     }
+
+    /// Returns `true` if a node with the lineage `other` may serve other data, as that of a copy's original does.
+    ///
+    /// `is_witness` is set if this node has used the previous instance, where the others may not have left it yet.
+    pub fn is_unrelated_to(&self, other: &Self, is_witness: bool) -> bool {
+        let is_previous = is_witness && self.ancestors.last() == Some(&other.instance);
+        let is_behind = is_previous || self.replaced.contains(&other.instance);
+        let is_ahead = other.ancestors.contains(&self.instance);
+        !other.instance.is_empty() && other.instance != self.instance && !is_behind && !is_ahead
+    }
 }
 
 impl State {

@@ -10,15 +10,6 @@ use tokio::time::timeout;
 
 use super::*;
 
-async fn wait_for_problem(cluster: &TestCluster, part: &str) {
-    cluster
-        .wait_until(part, |view| {
-            let is_reported = view.problems.iter().any(|problem| problem.contains(part));
-            is_reported.then_some(()).ok_or_else(|| format!("{:?}", view.problems))
-        })
-        .await;
-}
-
 #[tokio::test]
 async fn pool_follows_a_promoted_standby_although_the_old_primary_is_up() {
     let primary = Postgres::start().await;
@@ -73,16 +64,42 @@ async fn jobs_run_again_when_the_server_reappears_at_another_address() {
     let url = format!("postgres://shop@127.0.0.1:{},127.0.0.1:{}/shop", proxy.address.port(), database.port);
     let setup = nodes(1).set("store.url", &url).set("sql.max_connections", "2").set("store.timeout", "1s");
     let shop = Shop::on(setup, database).await;
-    let _lock = session(&shop.database, "SELECT pg_advisory_lock(1)").await;
+    check_that_jobs_recover(&shop, || proxy.drop_responses()).await;
+}
+
+#[tokio::test]
+async fn jobs_also_run_again_on_the_pool_of_the_application() {
+    let database = Postgres::start().await;
+    let proxy = Proxy::before((Ipv4Addr::LOCALHOST, database.port).into()).await;
+    // Without idle connections, the pool has no others that lead to the old address.
+    let options = PgPoolOptions::new().max_connections(3).after_release(|_, _| Box::pin(async { Ok(false) }));
+    let pool = options.connect_lazy(&database.url_at(proxy.address.port())).unwrap();
+    let url = format!("postgres://shop@127.0.0.1:{},127.0.0.1:{}/shop", proxy.address.port(), database.port);
+    let (module, senders) = probe("probe");
+    let own_pool = pool.clone();
+    let setup = nodes(1).set("store.url", &url).set("store.timeout", "1s");
+    let cluster = setup.start(move || orders::app().pool(own_pool.clone()).add(module())).await;
+    let shop = Shop { cluster, senders: taken(senders).await, database };
+    check_that_jobs_recover(&shop, || {
+        proxy.drop_responses();
+        pool.set_connect_options(shop.database.url().parse().unwrap());
+    })
+    .await;
+}
+
+/// Fails over while the only permit for jobs belongs to one that is in a query.
+async fn check_that_jobs_recover(shop: &Shop, fail_over: impl FnOnce()) {
+    let lock = session(&shop.database, "SELECT pg_advisory_lock(1)").await;
     shop.senders.jobs.enqueue(EffectsCall::held(1)).await.unwrap();
     wait_for_blocked(&shop.database, 1).await;
-    proxy.drop_responses();
+    fail_over();
+    drop(lock);
 
     until("the store to reconnect", async || {
         shop.senders.jobs.enqueue(EffectsCall::record("job".to_owned(), 1)).await.map_err(|error| error.to_string())
     })
     .await;
-    wait_for_rows(&shop.database, "SELECT DISTINCT id FROM effects WHERE kind = 'job'", &["1"]).await;
+    wait_for_rows(&shop.database, "SELECT DISTINCT kind FROM effects ORDER BY kind", &["held", "job"]).await;
 }
 
 #[tokio::test]
@@ -99,12 +116,12 @@ async fn status_says_why_the_pool_has_no_connection() {
     let database = Postgres::start().await;
     let shop = Shop::on(nodes(1).set("store.url", &database.url()).set("sql.max_connections", "2"), database).await;
     let held = [shop.senders.db.acquire().await.unwrap(), shop.senders.db.acquire().await.unwrap()];
-    wait_for_problem(&shop.cluster, "all 2 connections of the pool have been in use").await;
+    wait_for_problem(&shop.cluster, "n1", "all 2 connections of the pool have been in use").await;
     shop.database.sql("ALTER ROLE shop NOLOGIN").await;
     for connection in held {
         connection.close().await.unwrap();
     }
-    wait_for_problem(&shop.cluster, "role \"shop\" is not permitted to log in").await;
+    wait_for_problem(&shop.cluster, "n1", "role \"shop\" is not permitted to log in").await;
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 use axum::{Router, extract::State, routing::get};
 use outpost::{Db, web};
 use outpost_tests::scrape;
+use tokio::time::timeout;
 
 use super::*;
 
@@ -15,7 +16,7 @@ async fn site(db: Db) -> Result<Router, BoxError> {
 
 /// Starts a cluster whose database has one order, which has been dealt with.
 async fn start(count: usize, database: &Postgres) -> TestCluster {
-    let setup = nodes(count).set("store.url", &database.url()).set("health.listen", "127.0.0.1:0");
+    let setup = outpost_testkit::nodes(count).set("store.url", &database.url()).set("health.listen", "127.0.0.1:0");
     let cluster = setup.start(|| orders::app().add(Module::web("site", site))).await;
     cluster.handle::<orders::SendersHandle>("n1").place(1, 1).await.unwrap();
     cluster.wait_idle().await;
@@ -62,12 +63,7 @@ async fn only_node_serves_reads_and_then_writes() {
     cluster.add("n2").await;
     assert_eq!(orders_at(&cluster, "n2").await, (200, "1".to_owned()));
     wait_until_ready(&cluster, "n2").await;
-    cluster
-        .wait_until("a report", |view| match view.problems.iter().any(|problem| problem.contains("read-only")) {
-            true => Ok(()),
-            false => Err(format!("{:?}", view.problems)),
-        })
-        .await;
+    wait_for_problem(&cluster, "n2", "read-only").await;
 
     set_read_only(&database, "off").await;
     let reads = async {
@@ -96,6 +92,34 @@ async fn node_replaces_a_peer_that_cannot_write_either() {
 }
 
 #[tokio::test]
+async fn pool_drops_the_sessions_that_it_has_opened_while_the_database_was_read_only() {
+    let database = Postgres::start().await;
+    let cluster = start(1, &database).await;
+    database.sql("ALTER ROLE shop SET default_transaction_read_only = on").await;
+    database.sql("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usename = 'shop'").await;
+    wait_for_problem(&cluster, "n1", "read-only").await;
+    until("a read", async || (orders_at(&cluster, "n1").await.0 == 200).then_some(()).ok_or_else(String::new)).await;
+
+    database.sql("ALTER ROLE shop RESET default_transaction_read_only").await;
+    check_writes(&cluster, "n1", &database).await;
+}
+
+#[tokio::test]
+async fn node_on_a_copy_does_not_forward_to_the_original() {
+    let original = Postgres::start().await;
+    let mut cluster = start(1, &original).await;
+    cluster.move_module("site", "n1").await;
+    let copy = original.standby().await;
+    copy.sql("SELECT pg_promote()").await;
+    copy.sql("DELETE FROM orders").await;
+    cluster.set("store.url", &copy.url());
+    cluster.add("n2").await;
+    wait_for_problem(&cluster, "n2", "the node uses another copy of the store").await;
+    let response = timeout(Duration::from_secs(1), orders_at(&cluster, "n2")).await;
+    assert_ne!(response, Ok((200, "1".to_owned())));
+}
+
+#[tokio::test]
 async fn node_on_a_replica_does_not_replace_one_on_the_primary() {
     let primary = Postgres::start().await;
     let mut cluster = start(1, &primary).await;
@@ -103,11 +127,13 @@ async fn node_on_a_replica_does_not_replace_one_on_the_primary() {
     cluster.set("store.url", &standby.url());
     cluster.add("n2").await;
     assert_eq!(orders_at(&cluster, "n2").await, (200, "1".to_owned()));
-    cluster
-        .wait_until_at("n1", "a report", |view| {
-            let is_reported = view.problems.iter().any(|problem| problem.contains("although node `n1` can write"));
-            is_reported.then_some(()).ok_or_else(|| format!("{:?}", view.problems))
-        })
-        .await;
+    wait_for_problem(&cluster, "n1", "although node `n1` can write").await;
     assert_eq!(readiness(&cluster, "n2").await, 503);
+
+    cluster.partition("n1", "n2");
+    cluster.kill("n2");
+    cluster.restart("n2").await;
+    wait_for_problem(&cluster, "n2", "although node `n1` can write").await;
+    cluster.stop("n1").await;
+    wait_until_ready(&cluster, "n2").await;
 }

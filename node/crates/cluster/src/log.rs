@@ -171,6 +171,17 @@ impl Log {
         self.0.first_instance.is_none()
     }
 
+    /// Returns the members without those on another database, so that a copy never serves the data of its original.
+    pub fn related(&self, mut members: Arc<Members>) -> Arc<Members> {
+        let state = self.current_state();
+        let own = &state.store.lineage;
+        let is_witness = self.0.first_instance.as_ref().is_some_and(|first| *first != own.instance);
+        if members.values().any(|member| own.is_unrelated_to(&member.store, is_witness)) {
+            Arc::make_mut(&mut members).retain(|_, member| !own.is_unrelated_to(&member.store, is_witness));
+        }
+        members
+    }
+
     /// Returns the URL of the store, without credentials.
     pub fn store_location(&self) -> &str {
         &self.0.tables.0.display_url

@@ -7,7 +7,7 @@ use outpost_store::engine::StoreError;
 use tokio::time::timeout;
 use tokio_postgres::Client;
 
-use crate::{primary::Primary, server::PgAddress, tunnel::Tunnel};
+use crate::{primary::Primary, server::PgAddress, session::PgSession, tunnel::Tunnel};
 
 /// A handle to the store's knowledge of the primary. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -18,6 +18,8 @@ pub struct PrimaryFollower(Arc<Primary>);
 pub struct LocatedPrimary {
     pub server: ServerProcess,
     generation: u64,
+    failed_connects: u64,
+    is_read_only: bool,
 }
 
 /// Tells a server from one that has taken over its disk or its address, which leaves the timeline as it was.
@@ -41,7 +43,8 @@ impl PrimaryFollower {
         };
         let server =
             ServerProcess { address: session.address.clone(), started_at: session.run(limit, read_start).await? };
-        Ok(LocatedPrimary { server, generation: session.generation })
+        let PgSession { generation, is_read_only, .. } = session;
+        Ok(LocatedPrimary { server, generation, failed_connects: self.0.failed_connects(), is_read_only })
     }
 
     /// Returns a URL for sqlx that has a single address, and the current contents of the password file.
@@ -69,9 +72,11 @@ impl PrimaryFollower {
         self.0.is_read_only()
     }
 
-    /// Returns `true` if the store has had to replace its connections since `primary` was located.
+    /// Returns `true` if the store has had to replace its connections since `primary` was located, or has failed to.
     pub fn has_lost(&self, primary: &LocatedPrimary) -> bool {
-        self.0.generation() != primary.generation
+        primary.generation != self.0.generation()
+            || primary.failed_connects != self.0.failed_connects()
+            || (primary.is_read_only && !self.0.is_read_only())
     }
 
     /// Completes when a standby has been promoted after this call.

@@ -207,6 +207,7 @@ impl StoreEngine for PostgresEngine {
     }
 
     async fn migrate(&self, script: String) -> Result<(), StoreError> {
+        self.primary.check_writable()?;
         self.activations.run(async |client| client.batch_execute(&script).await).await
     }
 
@@ -220,6 +221,7 @@ impl StoreEngine for PostgresEngine {
     }
 
     async fn register(&self, writer: String) -> Result<(StoreIdentity, BatchPosition), StoreError> {
+        self.primary.check_writable()?;
         let sql = self.qualify("SELECT * FROM outpost_register($1)");
         let registered = self.commits.run(async |client| {
             let row = client.query_typed_one(&sql, &[(&writer, Type::TEXT)]).await?;
@@ -287,6 +289,9 @@ impl StoreEngine for PostgresEngine {
     async fn coordinate(&self, LogScript { writes, read }: LogScript) -> Result<Vec<String>, StoreError> {
         // Lease renewals arrive regularly, even on an idle node.
         self.close_idle_connections();
+        if !writes.is_empty() {
+            self.primary.check_writable()?;
+        }
         let script = self.qualify(&[Dialect::Postgres.read_committed(), writes, vec![read]].concat().join("; "));
         let messages = self.coordination.run(async |client| client.simple_query(&script).await).await?;
         let rows = messages.iter().filter_map(|message| match message {

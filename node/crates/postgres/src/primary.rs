@@ -55,6 +55,7 @@ pub(crate) struct Primary {
     hosts: Arc<HostList>,
     /// Sessions are only reused if they were opened in the current generation.
     generation: AtomicU64,
+    failed_connects: AtomicU64,
     scout: OnceCell<AbortOnDropHandle<()>>,
     pub(crate) tunnel: OnceCell<Tunnel>,
     /// Timeout for each statement.
@@ -108,6 +109,7 @@ impl Primary {
         Self {
             hosts: Arc::new(hosts),
             generation: AtomicU64::new(0),
+            failed_connects: AtomicU64::new(0),
             scout: OnceCell::new(),
             tunnel: OnceCell::new(),
             timeout,
@@ -134,6 +136,19 @@ impl Primary {
         *self.hosts.access.lock() == Access::ReadOnly
     }
 
+    /// Fails while the only server is read-only, and looks for another. Sending the write would fill the server's log.
+    pub(crate) fn check_writable(&self) -> Result<(), StoreError> {
+        if !self.is_read_only() {
+            return Ok(());
+        }
+        self.search();
+        Err(read_only())
+    }
+
+    pub(crate) fn failed_connects(&self) -> u64 {
+        self.failed_connects.load(SeqCst)
+    }
+
     /// Opens a connection to the first writable server that responds and has not been superseded.
     pub(crate) async fn connect(&self) -> Result<PgSession, StoreError> {
         self.start_scout().await;
@@ -146,6 +161,9 @@ impl Primary {
                 attempts.push(self.hosts.connect_to_any());
             }
             if let Ok(Some(result)) = timeout(SEARCH_INTERVAL, attempts.next()).await {
+                if result.is_err() {
+                    self.failed_connects.fetch_add(1, SeqCst);
+                }
                 break result?;
             }
         };
@@ -267,7 +285,7 @@ impl HostList {
         let access = if session.is_read_only { Access::ReadOnly } else { Access::Writable };
         self.record_access(access);
         if access < needed {
-            return Err(StoreError::Unavailable("the server is read-only".to_owned()));
+            return Err(read_only());
         }
         let (Some(timeline), Access::Writable) = (session.timeline, access) else { return Ok(session) };
         self.latest.send_if_modified(|latest| match *latest {
@@ -348,6 +366,10 @@ impl HostList {
             }
         }
     }
+}
+
+fn read_only() -> StoreError {
+    StoreError::Unavailable("the server is read-only".to_owned())
 }
 
 /// Returns the result of the first attempt that succeeds, or the errors of all attempts.

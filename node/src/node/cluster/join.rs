@@ -53,7 +53,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::server::NamedService;
 
-use super::{Cluster, late_registration, registrar::Registrar};
+use super::{Admission, Cluster, late_registration, registrar::Registrar};
 use crate::node::credentials::NodeCredentials;
 
 /// Interval at which a node checks whether an earlier process with its name has stopped.
@@ -133,17 +133,18 @@ impl Joiner<'_> {
 
         let registrar = self.registrar(&view, build);
         // A store that has been taken over must be paused before anything runs on it.
-        let (joined_at, placement) = if self.log.was_read_only() && !self.log.is_taken_over() {
-            (None, late_registration::start(&registrar, &peers, &mut tasks).await?)
+        let admission = if self.log.was_read_only() && !self.log.is_taken_over() {
+            Admission::Late(late_registration::start(&registrar, peers, &mut tasks).await?)
         } else {
             self.first_renewal().await;
             registrar.pause_taken_over_store().await?;
-            (Some(registrar.register().await?), self.log.state())
+            Admission::Registered { index: registrar.register().await? }
         };
+        let is_late = admission.late().is_some();
         registrar.keep_indexes_verified(&mut tasks);
         let info = Arc::clone(&self.info);
         let registration = async move {
-            if joined_at.is_none() {
+            if is_late {
                 registrar.register_late().await;
             }
             registrar.stay_registered(info).await;
@@ -162,8 +163,7 @@ impl Joiner<'_> {
             server,
             credentials: self.credentials,
             front,
-            joined_at,
-            placement,
+            admission,
             shutting_down: CancellationToken::new(),
             ended: CancellationToken::new(),
             _tasks: tasks,

@@ -16,7 +16,7 @@ use outpost_security::NodeTls;
 use outpost_store::{
     condition::StoreIdentity,
     engine::StoreError,
-    placement_log::{LogPosition, LogTables, StoreOwner},
+    placement_log::{LeaseRow, LogPosition, LogTables, StoreOwner},
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -183,10 +183,11 @@ impl Log {
         })))
     }
 
-    /// Reads the addresses of the other nodes that have renewed a lease at some time.
-    pub async fn other_addresses(&self) -> Result<Vec<SocketAddr>, StoreError> {
-        let rows = self.0.tables.leases().await?.leases;
-        Ok(rows.into_iter().filter(|row| row.process.node != self.0.me.node).filter_map(|row| row.address).collect())
+    /// Reads the leases of the other nodes, without renewing that of this one.
+    pub async fn other_leases(&self) -> Result<Vec<LeaseRow>, StoreError> {
+        let mut rows = self.0.tables.leases().await?.leases;
+        rows.retain(|row| row.process.node != self.0.me.node);
+        Ok(rows)
     }
 
     /// Returns the address of an earlier process with this node's name, if there is one that still responds.

@@ -724,7 +724,7 @@ impl ModuleDriver {
     /// gossip.
     fn set_slots(&mut self) {
         let state = Arc::clone(&self.state.borrow());
-        let members = Arc::clone(&self.members.borrow_and_update());
+        let members = self.deps.log.related(Arc::clone(&self.members.borrow_and_update()));
         let instances = self.core.instances();
         if state.index != self.moving.0 {
             let moving = state.assignments.iter().filter(|(_, assignment)| assignment.movement().is_some());

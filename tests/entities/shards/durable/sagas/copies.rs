@@ -54,6 +54,8 @@ async fn copy_sends_nothing_until_it_is_resumed(engine: Engine) {
     steps.cluster.advance(3 * MINUTE).await;
     shown_for(&steps.cluster, "sender", "all deliveries are paused").await;
     assert_eq!(steps.rig.count(""), 0);
+    let problems = steps.cluster.view_at("n1").await.problems;
+    assert!(problems.iter().any(|problem| problem.contains("no jobs or events run")), "{problems:?}");
 
     steps.cluster.resume("*").await;
     steps.rig.attempted("mail", 1).await;
