@@ -145,6 +145,39 @@ async fn rolling_back_to_a_savepoint_in_sql_discards_its_messages() {
     assert!(received.recv().now_or_never().is_none());
 }
 
+/// Sends a message right after dropping a nested transaction, and then runs `next`.
+async fn send_after_nested_rollback(shop: &Shop, id: i64, next: &str) -> sqlx::Result<()> {
+    let mut tx = shop.senders.db.begin().await?;
+    run(&mut tx, "SAVEPOINT a").await?;
+    drop(tx.begin().await?);
+    shop.senders.jobs.enqueue_in(&mut tx, job(id)).unwrap();
+    run(&mut tx, next).await?;
+    tx.commit().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn savepoint_also_covers_a_message_that_follows_a_dropped_transaction() {
+    let shop = Shop::start(nodes(1)).await;
+    send_after_nested_rollback(&shop, 0, "SAVEPOINT b; ROLLBACK TO b").await.unwrap();
+    for id in 1..20 {
+        send_after_nested_rollback(&shop, id, "ROLLBACK TO a").await.unwrap();
+    }
+    assert_eq!(shop.effects().await, ["job|0"]);
+}
+
+#[tokio::test]
+async fn commit_fails_if_the_savepoint_of_a_message_is_unknown() {
+    let shop = Shop::start(nodes(1)).await;
+    let lock = session(&shop.database, "SELECT pg_advisory_lock(1)").await;
+    let mut tx = shop.senders.db.begin().await.unwrap();
+    assert!(run(&mut tx, "SELECT pg_advisory_xact_lock(1)").now_or_never().is_none());
+    shop.senders.jobs.enqueue_in(&mut tx, job(1)).unwrap();
+    let connection: &mut PgConnection = &mut tx;
+    drop(lock);
+    run(connection, "SELECT").await.unwrap();
+    assert!(tx.commit().await.unwrap_err().to_string().contains("a dropped query"));
+}
+
 #[tokio::test]
 async fn messages_are_not_silently_lost_with_the_settings_of_their_transaction() {
     let shop = Shop::start(nodes(1)).await;

@@ -33,7 +33,8 @@ const MAX_BYTES: usize = 128 << 20;
 /// A SQL transaction that can send messages, which is a `Tx`, its [`Ordered`] view, or [`Messages`].
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a transaction that can send messages",
-    note = "begin the transaction with `outpost::Db::begin`, and pass `&mut tx`; for any other, use `outpost::sql::Messages`"
+    note = "begin the transaction with `outpost::Db::begin`, and pass `&mut tx`; for any other, use `outpost::sql::Messages`",
+    note = "a nested sqlx transaction cannot send messages; send them on the `Tx` once that has committed"
 )]
 pub trait DbTransaction {
     /// Returns the transaction's messages, and the key that orders the next one.

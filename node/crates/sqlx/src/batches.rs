@@ -5,16 +5,23 @@
 //!
 //! The setting has the bounds of ranges: `0 2 4 5` says that the batches 1, 2 and 5 are left.
 
-use std::ops::Range;
+use std::{ops::Range, time::Duration};
 
 use futures_util::FutureExt as _;
 use outpost_database::text::run;
 use sqlx::{Connection as _, PgConnection};
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    task::block_in_place,
+    time::timeout,
+};
 
 /// The statement that follows `BEGIN`.
 pub(crate) const INITIALIZE: &str = "SET LOCAL outpost.batches = '0 0'";
 /// An expression for the argument of [`Batches::take_rolled_back`].
 pub(crate) const READ: &str = "coalesce(current_setting('outpost.batches', true), '')";
+/// How long [`finish_statements`] can block its task.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(crate) struct Batches {
@@ -22,14 +29,16 @@ pub(crate) struct Batches {
     recorded: Vec<Range<usize>>,
     /// The position of the next message at the previous statement, or `None` before the first, when no savepoint exists.
     previous: Option<usize>,
+    /// Whether a batch could not be recorded.
+    is_incomplete: bool,
 }
 
 impl Batches {
     /// Must be called whenever the application may be about to run a statement. `position` is that of the next message.
     pub(crate) fn record(&mut self, connection: &mut PgConnection, position: usize) {
         let Some(start) = self.previous.replace(position).filter(|start| *start < position) else { return };
-        // An abandoned statement is still running, and ours could end up on the wrong side of a savepoint.
-        if !matches!(connection.flush().now_or_never(), Some(Ok(()))) {
+        if !finish_statements(connection) {
+            self.is_incomplete = true;
             return;
         }
         let last = self.recorded.len();
@@ -43,11 +52,18 @@ impl Batches {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.recorded.is_empty()
+        self.recorded.is_empty() && !self.is_incomplete
     }
 
     /// Forgets all batches, and returns the positions of the messages that are not left according to `setting`.
     pub(crate) fn take_rolled_back(&mut self, setting: &str) -> Result<Vec<Range<usize>>, sqlx::Error> {
+        if self.is_incomplete {
+            return Err(sqlx::Error::InvalidArgument(
+                "cannot tell which messages belong to this transaction, because one was sent while a dropped query or \
+                 nested transaction was still running; await the query, or the nested transaction's `rollback`"
+                    .to_owned(),
+            ));
+        }
         let mut recorded = std::mem::take(&mut self.recorded);
         let bounds: Option<Vec<usize>> = setting.split(' ').map(|bound| bound.parse().ok()).collect();
         if bounds.is_none() && !recorded.is_empty() {
@@ -63,4 +79,26 @@ impl Batches {
         recorded.retain(|positions| !positions.is_empty());
         Ok(recorded)
     }
+}
+
+/// Waits for a statement that nobody awaits, such as the rollback of a dropped nested transaction. Returns `false` if that
+/// is still running.
+///
+/// sqlx sends nothing before then, and ours must precede the application's next one. Since that reaches the connection
+/// through `DerefMut`, this rare wait cannot be asynchronous.
+fn finish_statements(connection: &mut PgConnection) -> bool {
+    if finish(connection).now_or_never().is_some() {
+        return true;
+    }
+    match Handle::try_current() {
+        Ok(runtime) if runtime.runtime_flavor() == RuntimeFlavor::MultiThread => {
+            block_in_place(|| runtime.block_on(timeout(FINISH_TIMEOUT, finish(connection)))).is_ok()
+        }
+        _ => false,
+    }
+}
+
+async fn finish(connection: &mut PgConnection) {
+    // A statement's error has failed the transaction, and the next statement reports that, as it does a broken connection.
+    while connection.flush().await.is_err_and(|error| error.as_database_error().is_some()) {}
 }

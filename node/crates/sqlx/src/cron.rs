@@ -1,5 +1,7 @@
 //! Cron jobs that run in a transaction.
 
+use std::pin::pin;
+
 use futures_util::FutureExt as _;
 use outpost_core::BoxError;
 use outpost_module::{
@@ -61,7 +63,7 @@ impl Db {
             let work = work.clone();
             async move {
                 let mut attempt = DeliveryTx::begin(&db, entry).await?;
-                call(work, attempt.tx()).await?;
+                attempt.tx().failover().guard(pin!(call(work, attempt.tx()))).await?;
                 attempt.commit(EntryUpdate::Delete).await?;
                 Ok(CallResult::Taken(None))
             }

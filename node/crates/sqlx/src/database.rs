@@ -18,7 +18,7 @@ use outpost_database::{
 use outpost_postgres::PrimaryFollower;
 use outpost_proto::id::{Incarnation, ModuleName};
 use outpost_store::{database::StoreDatabase, schema::qualify};
-use sqlx::{Connection as _, PgConnection, PgPool, Row as _};
+use sqlx::{Connection as _, PgConnection, PgPool, Row as _, postgres::PgConnectOptions};
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -78,8 +78,10 @@ impl OwnQueries {
 pub struct NodeDatabase {
     db: Db,
     follower: PrimaryFollower,
-    /// `None` if the pool is the application's own.
+    /// Only `None` once it is being watched.
     target: Option<PoolTarget>,
+    /// Whether the pool is the application's own.
+    is_adopted: bool,
     /// The role and the pool of each module, if schemas are enforced.
     isolated: BTreeMap<String, (String, Db)>,
     /// Set if the database was read-only when the node started.
@@ -93,12 +95,10 @@ impl NodeDatabase {
         follower: PrimaryFollower,
         settings: &Settings,
     ) -> Result<Self, DatabaseError> {
-        let (target, pool) = match program.pool {
-            Some(pool) => (None, pool.clone()),
-            None => {
-                let (target, pool) = PoolTarget::open(follower.clone(), settings.sql.max_connections).await?;
-                (Some(target), pool)
-            }
+        let mut target = PoolTarget::locate(follower.clone()).await?;
+        let pool = match program.pool {
+            Some(pool) => pool.clone(),
+            None => target.open_pool(settings.sql.max_connections).await?,
         };
         if let Some(problem) = pool::diagnose(&pool).await {
             return Err(DatabaseError::Connect(problem));
@@ -108,7 +108,8 @@ impl NodeDatabase {
         }
         let environment = TxEnvironment::new(settings.store.schema.clone(), Some(follower.clone()));
         let db = Db::new(pool, Arc::new(environment));
-        Ok(Self { db, follower, target, isolated: BTreeMap::new(), unrecorded: None })
+        let is_adopted = program.pool.is_some();
+        Ok(Self { db, follower, target: Some(target), is_adopted, isolated: BTreeMap::new(), unrecorded: None })
     }
 
     /// Applies the pending migrations, and protects this process's queries from those of the next release.
@@ -120,7 +121,7 @@ impl NodeDatabase {
         settings: &Settings,
     ) -> Result<(), DatabaseError> {
         let schema = &settings.store.schema;
-        if self.target.is_none() {
+        if self.is_adopted {
             let mut connection = connect(&self.db.connect_options()).await?;
             self.check_is_store(&mut connection, store, settings).await?;
             let _ = connection.close().await;
@@ -236,20 +237,31 @@ impl NodeDatabase {
             if is_promoted {
                 promotion = Box::pin(self.follower.promotion());
             }
-            let update = target.update(is_promoted, |options| {
-                for (role, db) in self.isolated.values() {
-                    db.pools().set_connect_options(schemas::with_role(&options, role));
-                }
-                self.db.pools().set_connect_options(options);
-            });
+            let updated = if self.is_adopted {
+                target.observe(is_promoted).await
+            } else {
+                target.update(is_promoted, |options| self.set_connect_options(options)).await
+            };
             // The store reports that it cannot find the primary.
-            if update.await.is_ok() && target.take_failover() {
-                for (_, db) in self.isolated.values() {
-                    db.replace_pool();
-                }
-                self.db.replace_pool();
+            if updated.is_ok() && target.take_failover() {
+                self.replace_pools();
             }
         }
+    }
+
+    fn replace_pools(&self) {
+        for (_, db) in self.isolated.values() {
+            db.replace_pool(pool::empty_copy(db));
+        }
+        // The application keeps using its own pool, so a copy would double its connections. Jobs only get new permits.
+        self.db.replace_pool(if self.is_adopted { self.db.pool().clone() } else { pool::empty_copy(&self.db) });
+    }
+
+    fn set_connect_options(&self, options: PgConnectOptions) {
+        for (role, db) in self.isolated.values() {
+            db.pools().set_connect_options(schemas::with_role(&options, role));
+        }
+        self.db.pools().set_connect_options(options);
     }
 
     async fn check_health(&self, supervisors: &[Arc<Supervisor>]) {

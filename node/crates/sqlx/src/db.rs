@@ -109,9 +109,9 @@ impl Db {
         &self.0.pools
     }
 
-    /// Opens new connections in place of the current ones, and fails the commits that are waiting for those.
-    pub(crate) fn replace_pool(&self) {
-        self.0.pools.replace();
+    /// Continues with `pool`, and fails the commits that are waiting for the current connections.
+    pub(crate) fn replace_pool(&self, pool: PgPool) {
+        self.0.pools.replace(pool);
         self.0.environment.replacements.send_replace(());
     }
 

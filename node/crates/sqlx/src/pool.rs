@@ -26,11 +26,13 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a connection is trusted after sqlx has tested it on its return to the pool, as in HikariCP.
 const TRUSTED_FOR: Duration = Duration::from_millis(500);
 
-/// How long a query can continue after its future has been dropped.
-const ABANDONED_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a query can continue after its future has been dropped. It may commit in that time.
+const ABANDONED_QUERY_TIMEOUT: Duration = Duration::from_millis(50);
+/// The same for a transaction that has been dropped, which needs a round trip to roll back.
+const ABANDONED_TRANSACTION_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Makes the server notice a closed connection during a query, and cancel that.
-const WATCH_CLIENT: &str = "SELECT set_config('client_connection_check_interval', '100ms', false) \
+const WATCH_CLIENT: &str = "SELECT set_config('client_connection_check_interval', '50ms', false) \
     WHERE current_setting('client_connection_check_interval', true) = '0'";
 
 /// A pool, and those that have replaced it.
@@ -69,14 +71,15 @@ impl PoolChain {
         self.pool.set_connect_options(options);
     }
 
-    pub(crate) fn replace(&self) {
-        let Self { pool, permits, next } = self.last();
-        next.get_or_init(|| Box::new(Self::new(empty_copy(pool))));
+    /// Continues with `pool`, and with new permits for deliveries.
+    pub(crate) fn replace(&self, pool: PgPool) {
+        let Self { permits, next, .. } = self.last();
+        next.get_or_init(|| Box::new(Self::new(pool)));
         permits.close();
     }
 }
 
-fn empty_copy(pool: &PgPool) -> PgPool {
+pub(crate) fn empty_copy(pool: &PgPool) -> PgPool {
     pool.options().clone().min_connections(0).connect_lazy_with((*pool.connect_options()).clone())
 }
 
@@ -89,14 +92,14 @@ struct PrimaryState {
     is_used: AtomicBool,
 }
 
-/// Keeps the pools that Outpost has opened pointed at the primary.
+/// Notices failovers, and keeps the pools that Outpost has opened pointed at the primary.
 #[derive(Debug)]
 pub(crate) struct PoolTarget {
     state: Arc<PrimaryState>,
     /// The current server, or `None` while it is being looked for.
     primary: Option<LocatedPrimary>,
     /// The server that the pools were last pointed at.
-    server: Option<ServerProcess>,
+    server: ServerProcess,
     has_failed_over: bool,
 }
 
@@ -124,8 +127,10 @@ impl PrimaryState {
 
 /// Returns `false` if the connection has to be closed, because that is the only way to cancel its query.
 async fn finish_query(connection: &mut PgConnection) -> sqlx::Result<bool> {
+    // sqlx queues a rollback without sending it.
+    let limit = if connection.should_flush() { ABANDONED_TRANSACTION_TIMEOUT } else { ABANDONED_QUERY_TIMEOUT };
     // Unlike a ping, this costs no round trip if nothing is pending.
-    Ok(timeout(ABANDONED_QUERY_TIMEOUT, connection.flush()).await.ok().transpose()?.is_some())
+    Ok(timeout(limit, connection.flush()).await.ok().transpose()?.is_some())
 }
 
 async fn watch_client(connection: &mut PgConnection) -> sqlx::Result<()> {
@@ -137,11 +142,16 @@ async fn watch_client(connection: &mut PgConnection) -> sqlx::Result<()> {
 }
 
 impl PoolTarget {
-    /// Finds the primary, and returns a pool that connects to it on demand.
-    pub(crate) async fn open(follower: PrimaryFollower, max_connections: u32) -> Result<(Self, PgPool), DatabaseError> {
+    pub(crate) async fn locate(follower: PrimaryFollower) -> Result<Self, DatabaseError> {
+        let primary = follower.locate().await?;
         let state = Arc::new(PrimaryState { follower, replaced_at: Mutex::default(), is_used: AtomicBool::new(false) });
-        let mut target = Self { state: Arc::clone(&state), primary: None, server: None, has_failed_over: false };
-        let options = target.connect_options().await?;
+        Ok(Self { state, server: primary.server.clone(), primary: Some(primary), has_failed_over: false })
+    }
+
+    /// Returns a pool that connects to the primary on demand.
+    pub(crate) async fn open_pool(&mut self, max_connections: u32) -> Result<PgPool, DatabaseError> {
+        let options = self.connect_options().await?;
+        let state = Arc::clone(&self.state);
         let on_acquire = Arc::clone(&state);
         let pool = PgPoolOptions::new()
             .max_connections(max_connections)
@@ -156,17 +166,23 @@ impl PoolTarget {
                 Box::pin(async move { Ok(!is_stale && finish_query(connection).await?) })
             })
             .connect_lazy_with(options);
-        Ok((target, pool))
+        Ok(pool)
+    }
+
+    async fn find_primary(&mut self) -> Result<&LocatedPrimary, DatabaseError> {
+        let primary = match self.primary.take() {
+            Some(primary) => primary,
+            None => self.state.follower.locate().await?,
+        };
+        self.has_failed_over |= std::mem::replace(&mut self.server, primary.server.clone()) != primary.server;
+        Ok(self.primary.insert(primary))
     }
 
     async fn connect_options(&mut self) -> Result<PgConnectOptions, DatabaseError> {
-        let primary = match &self.primary {
-            Some(primary) => primary,
-            None => self.primary.insert(self.state.follower.locate().await?),
-        };
-        self.has_failed_over |= self.server.replace(primary.server.clone()).is_some_and(|old| old != primary.server);
-        let mut options: PgConnectOptions = self.state.follower.url(primary).await?.expose().parse()?;
-        if let Some((dir, port)) = self.state.follower.tunnel(primary).await? {
+        let follower = self.state.follower.clone();
+        let primary = self.find_primary().await?;
+        let mut options: PgConnectOptions = follower.url(primary).await?.expose().parse()?;
+        if let Some((dir, port)) = follower.tunnel(primary).await? {
             options = options.socket(dir).port(port).ssl_mode(PgSslMode::Disable);
         }
         // PgBouncer rejects this parameter, which has made no difference since PostgreSQL 12.
@@ -179,22 +195,33 @@ impl PoolTarget {
         is_promoted: bool,
         apply: impl FnOnce(PgConnectOptions),
     ) -> Result<(), DatabaseError> {
-        let follower = &self.state.follower;
         if self.state.is_used.swap(false, Relaxed) {
-            follower.record_use();
+            self.state.follower.record_use();
         }
-        self.has_failed_over |= is_promoted;
-        let is_lost = is_promoted || self.primary.as_ref().is_none_or(|primary| follower.has_lost(primary));
-        if is_lost {
-            self.primary = None;
+        let is_lost = self.forget_lost_primary(is_promoted);
+        // Otherwise, the connections may be the last ones that work, and a read-only server still serves reads on them.
+        if is_promoted {
             self.retire_connections();
         }
         apply(self.connect_options().await?);
         if is_lost {
-            // Some may have been opened to the old server during the search.
+            // They may lead to the old server, or have been opened while the database was read-only.
             self.retire_connections();
         }
         Ok(())
+    }
+
+    /// Like [`PoolTarget::update`], but for the application's own pool, which finds its server by itself.
+    pub(crate) async fn observe(&mut self, is_promoted: bool) -> Result<(), DatabaseError> {
+        self.forget_lost_primary(is_promoted);
+        self.find_primary().await.map(drop)
+    }
+
+    /// Returns `true` if the primary has to be looked for.
+    fn forget_lost_primary(&mut self, is_promoted: bool) -> bool {
+        self.has_failed_over |= is_promoted;
+        self.primary.take_if(|primary| is_promoted || self.state.follower.has_lost(primary));
+        self.primary.is_none()
     }
 
     /// Returns `true` once if the server has been replaced, so that the connections in use may never get a response.

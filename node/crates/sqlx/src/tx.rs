@@ -22,6 +22,7 @@ use tokio::{
 };
 
 use crate::{
+    Failover,
     batches::Batches,
     commit::{Commit, LastStatement},
 };
@@ -147,6 +148,10 @@ impl Tx {
 
     pub(crate) fn schema(&self) -> &SchemaName {
         &self.environment.schema
+    }
+
+    pub(crate) fn failover(&self) -> Failover {
+        Failover(self.environment.replacements.subscribe())
     }
 
     /// Discards the messages, and returns the transaction along with a runtime on which to roll it back.
