@@ -23,13 +23,20 @@ use tonic::transport::Server;
 
 use crate::external::explains;
 
-/// Makes 100 calls, four at a time, and asserts that `host` is ejected.
+/// Makes at least 100 calls, four at a time, and asserts that `host` is ejected.
 ///
 /// The first five calls to the failing host are expected to fail, along with any that are in flight at that point.
 async fn assert_avoided(cluster: &TestCluster, from: &str, host: &str) {
     let kinds: KindsHandle = cluster.handle(from);
-    let calls = stream::iter(0..100).map(|_| kinds.unary(Ask::default())).buffer_unordered(4);
-    let failed = calls.filter(|response| std::future::ready(response.is_err())).count().await;
+    let mut failed = 0;
+    // A pool gives few calls to a host that is slow to grant its first permits.
+    for _ in 0..10 {
+        let calls = stream::iter(0..100).map(|_| kinds.unary(Ask::default())).buffer_unordered(4);
+        failed += calls.filter(|response| std::future::ready(response.is_err())).count().await;
+        if failed >= 5 {
+            break;
+        }
+    }
     // On a slow machine, the first ejection can expire before all calls are done.
     assert!((5..=16).contains(&failed), "{failed} calls from {from} failed");
     let shows = |view: &_| {
