@@ -2,7 +2,10 @@
 
 use std::collections::{HashMap, HashSet};
 
-use outpost::{App, Code, Entity, Handle as _, Module, ServiceError, Shards};
+use outpost::{
+    App, Code, Entity, Handle as _, Module, ServiceError, Shards,
+    codegen::service::{Decode as _, Encode as _, JsonRequest},
+};
 use outpost_tests::cluster::nodes;
 use serde::{Deserialize, Serialize};
 
@@ -101,4 +104,13 @@ async fn a_value_that_would_change_is_an_error_on_every_node() {
         let patched = meter.with_idempotency_key(node).patch("patched", Patch { label: Some(None) }).await;
         assert_eq!(patched.unwrap().label, Some(None));
     }
+}
+
+/// A release build skips the check of local calls, but relies on these two.
+#[test]
+fn encoded_request_is_checked_and_asks_for_a_checked_response() {
+    let encode =
+        |cached| JsonRequest::new(None, MeterEchoArgs { reading: Reading { cached, ..Reading::default() } }).to_wire();
+    assert!(encode(7).unwrap_err().message().contains("`cached` changes"));
+    assert!(JsonRequest::<MeterEchoArgs>::from_wire(encode(0).unwrap().into()).unwrap().is_read_back);
 }

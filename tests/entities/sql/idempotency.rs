@@ -136,3 +136,17 @@ async fn retry_is_recognized_after_a_release_has_added_an_option() {
     let other = After { note: Some(String::new()), tags: tags(), prices: prices() };
     assert_eq!(attempt(db, 3, other).await, Err(Code::InvalidArgument));
 }
+
+#[tokio::test]
+async fn first_attempt_returns_the_same_as_its_retries() {
+    #[derive(Debug, PartialEq, Serialize, serde::Deserialize)]
+    struct Price {
+        #[serde(skip)]
+        discount: u32,
+    }
+    let shop = Shop::start(nodes(1)).await;
+    let head = http::Request::post("/").header("Idempotency-Key", "first").body(()).unwrap().into_parts().0;
+    let key = IdempotencyKey::of(&head).unwrap();
+    let attempt = async || shop.senders.db.idempotent(key.clone(), 1, &(), async |_| Ok(Price { discount: 30 })).await;
+    assert_eq!(attempt().await.unwrap(), attempt().await.unwrap());
+}

@@ -81,7 +81,8 @@ impl Db {
     ///   each other, so one client cannot obtain the result of another.
     /// - `request` is what the client has sent, apart from the method and URL. It detects a key that is reused.
     ///
-    /// `Ok` commits the transaction and the result, which is kept for `store.dedupe_ttl`. `Err` rolls the transaction back.
+    /// `Ok` commits the transaction and the result, which is kept as JSON for `store.dedupe_ttl`. Every attempt
+    /// returns what is read back from that, so a field with `#[serde(skip)]` has its default. `Err` rolls the transaction back.
     /// If the error is a `Refusal`, or a [`Status`] that blames the request, it is kept in the same way, and every retry
     /// receives it. After any other error, including one of authentication or authorization, a retry runs `work` again.
     ///
@@ -145,13 +146,14 @@ impl Db {
             }
             (Err(status), _) => return Err(status.into()),
         };
-        match record {
-            Some(record) => {
-                let encoded = serde_json::to_vec(&result).map_err(|error| json_error("result", &error))?;
-                record.commit(tx, Ok(encoded)).await?;
-            }
-            None => tx.commit().await?,
-        }
+        let Some(record) = record else {
+            tx.commit().await?;
+            return Ok(result);
+        };
+        // Return what a retry will receive, and fail before the commit if it cannot.
+        let encoded = serde_json::to_vec(&result).map_err(|error| json_error("result", &error))?;
+        let result = decode(Bytes::copy_from_slice(&encoded))?;
+        record.commit(tx, Ok(encoded)).await?;
         Ok(result)
     }
 }
@@ -223,10 +225,18 @@ impl ResultRecord {
         let Some(stored) = StoredResult::from_bytes(stored) else {
             return Err(sqlx::Error::Decode("the stored result of an idempotent request is corrupt".into()));
         };
-        if let Err(error) = self.fingerprint.check_retry_of(&stored.fingerprint()) {
+        if let Err(error) = self.check_retry_of(&stored) {
             return Ok(Some(Err(error.into_sourced_status())));
         }
         Ok(Some(stored.into_result()))
+    }
+
+    fn check_retry_of(&self, stored: &StoredResult) -> Result<(), CallError> {
+        // A node of Outpost 0.3 has stored the result.
+        if stored.fingerprint().request == 0 && stored.former_fingerprint != self.former_fingerprint {
+            return Err(CallError::IdempotencyKeyOutdated);
+        }
+        self.fingerprint.check_retry_of(&stored.fingerprint())
     }
 
     /// Rolls back `tx`, and makes `refusal` the result of the key.

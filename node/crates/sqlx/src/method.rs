@@ -34,7 +34,7 @@ use parking_lot::Mutex;
 use tonic::{Request, Response, Status, metadata::MetadataMap};
 
 use crate::{
-    Db, Tx,
+    Db, Failover, Tx,
     delivery::{DeliveryTx, no_transaction},
     error::{status_code, summary},
     idempotency::ResultRecord,
@@ -96,7 +96,7 @@ impl<S> WithDb<S> {
     /// Identifies a call by its idempotency key or its call ID, if it has either.
     fn result_record<A: MethodArgs>(&self, request: &Request<JsonRequest<A>>) -> Result<Option<ResultRecord>, Status> {
         let headers = request.metadata().as_ref();
-        let Some(RetryId { id, client, has_token }) = RetryId::of(headers, CallContext::current().baggage)? else {
+        let Some(RetryId { id, client, token }) = RetryId::of(headers, CallContext::current().baggage)? else {
             return Ok(None);
         };
         let request = request.get_ref();
@@ -107,10 +107,11 @@ impl<S> WithDb<S> {
         }
         let schema =
             *self.schemas.lock().entry(A::PATH).or_insert_with(|| hash(format!("{:?}", A::CODEC.schema()).as_bytes()));
-        let mut fingerprint = Fingerprint::new(schema, &request.canonical_args()?);
-        if request.has_metadata() {
-            fingerprint = fingerprint.with_headers(headers, has_token);
-        }
+        let fingerprint = Fingerprint::new(schema, &request.canonical_args()?).with_client(
+            headers,
+            request.has_metadata(),
+            token.as_ref(),
+        );
         let former_fingerprint = A::CODEC.hash(&request.args).unwrap_or_default();
         Ok(Some(ResultRecord::new(A::PATH, &scope, &id, fingerprint, former_fingerprint)))
     }
@@ -122,6 +123,10 @@ impl MethodTx {
             CallKind::Delivery(attempt) => attempt.tx(),
             CallKind::Direct(tx) | CallKind::Identified(tx, ..) => tx,
         }
+    }
+
+    pub fn failover(&mut self) -> Failover {
+        self.tx().failover()
     }
 
     /// Commits if the method has succeeded or has asked for it, and returns the response.

@@ -72,6 +72,11 @@ impl Token {
         Self { issuer, subject, scopes, claims: Value::Object(claims).to_string() }
     }
 
+    /// Returns all claims.
+    pub(crate) fn all_claims(&self) -> Map<String, Value> {
+        serde_json::from_str(&self.claims).unwrap_or_default()
+    }
+
     /// Adds a claim, replacing any other of the same name.
     ///
     /// Claims are sent along with every call to another node, so keep them small.

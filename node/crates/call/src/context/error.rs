@@ -105,10 +105,15 @@ pub enum CallError {
     #[error("idempotency key or call ID was already used for a different request; use a new one for each request")]
     IdempotencyKeyReused,
     #[error(
-        "idempotency key was already used with other credentials or custom headers; send the same ones with each attempt, \
-         and choose keys that are unique among all clients, such as UUIDs"
+        "idempotency key was already used with other credentials, claims or custom headers; if that was an earlier attempt, it may \
+         have taken effect, so retry with the same ones and not with a new key"
     )]
     IdempotencyKeyTaken,
+    #[error(
+        "idempotency key or call ID was already used with other arguments, before a release changed them; if that was an \
+         earlier attempt, it may have taken effect, so check that before you retry with a new key"
+    )]
+    IdempotencyKeyOutdated,
     #[error("an earlier request with this idempotency key or call ID is still running; retry it later")]
     IdempotencyKeyInUse,
     #[error("request headers are {size} bytes, which exceeds the limit of {max} (`ingress.max_header_list_size`)")]
@@ -302,8 +307,10 @@ impl CallError {
             Self::InvalidCallId { .. } => (Code::InvalidArgument, NO, "invalid-call-id"),
             Self::InvalidIdempotencyKey { .. } => (Code::InvalidArgument, NO, headers::INVALID_IDEMPOTENCY_KEY),
             Self::IdempotencyKeyReused => (Code::InvalidArgument, NO, headers::IDEMPOTENCY_KEY_REUSED),
-            // The client may be the same one, with a new password.
-            Self::IdempotencyKeyTaken => (Code::FailedPrecondition, MAYBE, headers::IDEMPOTENCY_KEY_TAKEN),
+            // This may be a retry, with a new password or a new default argument.
+            Self::IdempotencyKeyTaken | Self::IdempotencyKeyOutdated => {
+                (Code::FailedPrecondition, MAYBE, headers::IDEMPOTENCY_KEY_TAKEN)
+            }
             Self::IdempotencyKeyInUse => (Code::Aborted, MAYBE, "idempotency-key-in-use"),
             // The codes for the next three errors are prescribed by the gRPC status code documentation.
             Self::RequestTooLarge { .. } => (Code::ResourceExhausted, NO, headers::REQUEST_TOO_LARGE),
@@ -407,6 +414,7 @@ mod tests {
             CallError::InvalidIdempotencyKey { max: 255 },
             CallError::IdempotencyKeyReused,
             CallError::IdempotencyKeyTaken,
+            CallError::IdempotencyKeyOutdated,
             CallError::IdempotencyKeyInUse,
             CallError::HeadersTooLarge { size: 2, max: 1 },
             CallError::RequestTooLarge { max: 1 },

@@ -4,7 +4,7 @@ use http::HeaderMap;
 use tonic::Status;
 
 use super::{caller::BaggageId, delivery::call_id, error::CallError, idempotency};
-use crate::auth::client::ClientIdentity;
+use crate::auth::client::{ClientIdentity, Token};
 
 /// The identity that a call shares with its retries.
 #[derive(Debug)]
@@ -13,8 +13,8 @@ pub struct RetryId {
     pub id: String,
     /// The client that the ID belongs to. Empty for modules and anonymous clients.
     pub client: String,
-    /// Whether `client` includes the subject of a token.
-    pub has_token: bool,
+    /// The client's token, whose subject is part of `client`.
+    pub token: Option<Token>,
 }
 
 impl RetryId {
@@ -34,7 +34,7 @@ impl RetryId {
         {
             return Err(super::headers::with_challenge(Status::new(rejection.code.into(), &rejection.message)));
         }
-        let has_token = client.as_ref().is_some_and(|client| client.token().is_some());
-        Ok(Some(Self { id: id.to_owned(), has_token, client: client.map(|client| client.key()).unwrap_or_default() }))
+        let token = client.as_ref().and_then(|client| client.token().cloned());
+        Ok(Some(Self { id: id.to_owned(), token, client: client.map(|client| client.key()).unwrap_or_default() }))
     }
 }

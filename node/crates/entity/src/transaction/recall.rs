@@ -34,16 +34,17 @@ impl IdentifiedCall {
         metadata: &MetadataMap,
         request: &dyn Encode,
     ) -> Result<Option<Self>, Status> {
-        let Some(RetryId { id, client, has_token }) = RetryId::of(metadata.as_ref(), baggage)? else { return Ok(None) };
+        let Some(RetryId { id, client, token }) = RetryId::of(metadata.as_ref(), baggage)? else { return Ok(None) };
         let canonical_form = match request.canonical_form() {
             Some(form) => form?,
             None => routes.canonical_form(&format!("/{}/{method}", service.name), &request.to_wire()?),
         };
         let schema = XxHash3_64::oneshot((service.descriptors)().unwrap_or_default());
-        let mut fingerprint = Fingerprint::new(schema, &canonical_form);
-        if request.has_metadata() {
-            fingerprint = fingerprint.with_headers(metadata.as_ref(), has_token);
-        }
+        let fingerprint = Fingerprint::new(schema, &canonical_form).with_client(
+            metadata.as_ref(),
+            request.has_metadata(),
+            token.as_ref(),
+        );
         Ok(Some(Self { digest: digest(method, &id, &client), fingerprint }))
     }
 

@@ -185,7 +185,7 @@ fn invocation(
     let metadata =
         method.takes_metadata().then(|| quote! { let mut request = request; let metadata = request.take_metadata(); });
     let is_write = matches!(method.parameters.first(), Some(Parameter::Entity { is_mutable: true, .. }));
-    let is_sent = if method.reply().is_none() { quote!(request.is_typed) } else { quote!(false) };
+    let is_read_back = if method.reply().is_none() { quote!(request.is_read_back) } else { quote!(false) };
     let must_encode = if is_write && method.reply().is_none() { quote!(request.is_decoded) } else { quote!(false) };
     let result = match refusal {
         Some(refusal) => quote! { <#declared as __outpost::MethodResult<#value, #refusal>>::into_result(returned) },
@@ -193,8 +193,8 @@ fn invocation(
     };
     let refusal_codec = method.output.refusal_codec();
     let response = match item {
-        Some(_) => quote! { __outpost::respond_with_stream::<#args, _, _>(#result, &#refusal_codec, #is_sent) },
-        None => quote! { __outpost::respond::<#args, _, _>(#result, &#refusal_codec, #is_sent, #must_encode) },
+        Some(_) => quote! { __outpost::respond_with_stream::<#args, _, _>(#result, &#refusal_codec, #is_read_back) },
+        None => quote! { __outpost::respond::<#args, _, _>(#result, &#refusal_codec, #is_read_back, #must_encode) },
     };
     quote! {
         #metadata
@@ -207,22 +207,26 @@ fn key_input() -> TokenStream {
     quote! { __outpost::required_key(request.key)? }
 }
 
-fn keep_metadata(method: &Method) -> Option<TokenStream> {
-    method.takes_metadata().then(|| {
-        quote! {
-            let mut request = request;
-            __outpost::JsonRequest::keep_metadata(&mut request);
-        }
+/// Returns the statements that move what is needed of the call's metadata into its message.
+fn read_metadata(method: &Method) -> Option<TokenStream> {
+    if method.reply().is_some() {
+        return None;
+    }
+    let keep = method.takes_metadata().then(|| quote! { __outpost::JsonRequest::keep_metadata(&mut request); });
+    Some(quote! {
+        let mut request = request;
+        __outpost::JsonRequest::inspect_metadata(&mut request);
+        #keep
     })
 }
 
 /// Returns the body of a local method that has no entity. `receiver` evaluates to the implementation.
 fn plain_body(service: &Service, method: &Method, receiver: &TokenStream, function: &TokenStream) -> TokenStream {
-    let keep_metadata = keep_metadata(method);
+    let read_metadata = read_metadata(method);
     let invocation = invocation(service, method, function, None);
     let future = boxed(method, &quote! { #invocation.map(__outpost::Response::new) });
     quote! {
-        #keep_metadata
+        #read_metadata
         let service = #receiver;
         let request = request.into_inner();
         #future
@@ -231,7 +235,7 @@ fn plain_body(service: &Service, method: &Method, receiver: &TokenStream, functi
 
 /// Returns the body of a local method that takes a `Tx`.
 fn tx_body(service: &Service, method: &Method, function: &TokenStream) -> TokenStream {
-    let keep_metadata = keep_metadata(method);
+    let read_metadata = read_metadata(method);
     let invocation = invocation(service, method, function, Some(quote!(transaction.tx())));
     let statements = quote! {
         let mut transaction = match self.begin(&request).await? {
@@ -240,12 +244,12 @@ fn tx_body(service: &Service, method: &Method, function: &TokenStream) -> TokenS
         };
         let service = &self.service;
         let request = request.into_inner();
-        let result = { #invocation };
+        let result = transaction.failover().guard(::core::pin::pin!(async { #invocation })).await;
         transaction.end(result).await
     };
     let future = boxed(method, &statements);
     quote! {
-        #keep_metadata
+        #read_metadata
         #future
     }
 }
@@ -286,7 +290,7 @@ fn body(service: &Service, method: &Method, index: u16) -> TokenStream {
     };
     let response = response_type(service, method);
     let invocation = invocation(service, method, &function, Some(quote!(entity)));
-    let keep_metadata = keep_metadata(method);
+    let read_metadata = read_metadata(method);
     // If the state type lacks a trait, the error is reported at this token, and only once for all methods.
     let receiver = Ident::new("self", Span::call_site().located_at(service.state.span()));
     let arguments = quote! { #receiver, &__OUTPOST_ENTITIES, #index, request, #key, #decode };
@@ -299,7 +303,7 @@ fn body(service: &Service, method: &Method, index: u16) -> TokenStream {
         ) -> ::core::result::Result<#response, ::outpost::Status> {
             #invocation
         }
-        #keep_metadata
+        #read_metadata
         ::std::boxed::Box::pin(#call)
     }
 }

@@ -57,11 +57,11 @@ impl<'a> Writer<'a> {
     }
 
     fn list(self) -> Container<'a> {
-        Container { out: self.tag(Tag::List).0, starts: None }
+        Container { out: self.tag(Tag::List).0, starts: None, has_fields: false }
     }
 
     fn unordered(self, tag: Tag) -> Container<'a> {
-        Container { out: self.tag(tag).0, starts: Some(Vec::new()) }
+        Container { out: self.tag(tag).0, starts: Some(Vec::new()), has_fields: false }
     }
 }
 
@@ -188,8 +188,9 @@ impl<'a> Serializer for Writer<'a> {
         Ok(self.variant(variant).list())
     }
 
-    fn serialize_map(self, _: Option<usize>) -> Result<Container<'a>, Error> {
-        Ok(self.unordered(Tag::Map))
+    fn serialize_map(self, length: Option<usize>) -> Result<Container<'a>, Error> {
+        // A struct with a flattened field poses as a map of unknown length.
+        Ok(Container { has_fields: length.is_none(), ..self.unordered(Tag::Map) })
     }
 
     fn serialize_struct(self, _: &'static str, _: usize) -> Result<Container<'a>, Error> {
@@ -211,6 +212,8 @@ struct Container<'a> {
     out: &'a mut Vec<u8>,
     /// The position of each member, unless their order matters.
     starts: Option<Vec<usize>>,
+    /// Whether the entries of this map are the fields of a struct.
+    has_fields: bool,
 }
 
 impl Container<'_> {
@@ -223,6 +226,11 @@ impl Container<'_> {
 
     fn add_field<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> Result<(), Error> {
         self.add(name)?;
+        self.add_value_of_field(value)
+    }
+
+    /// Removes the field again if it is `None`.
+    fn add_value_of_field<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
         let value_start = self.out.len();
         value.serialize(Writer(self.out))?;
         if self.out[value_start..] == [Tag::None as u8]
@@ -274,7 +282,7 @@ impl ser::SerializeMap for Container<'_> {
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        value.serialize(Writer(self.out))
+        if self.has_fields { self.add_value_of_field(value) } else { value.serialize(Writer(self.out)) }
     }
 
     fn end(self) -> Result<(), Error> {
@@ -301,6 +309,19 @@ mod tests {
         assert_eq!(form(HashMap::<_, _>::from_iter(entries.clone())), form(BTreeMap::from_iter(entries)));
         assert_eq!(form(BinaryHeap::from([1, 2, 3])), form(BTreeSet::from([3, 2, 1])));
         assert_ne!(form(vec![HashSet::from([1]), HashSet::new()]), form(vec![HashSet::new(), HashSet::from([1])]));
+    }
+
+    #[test]
+    fn flattened_struct_also_leaves_out_unset_fields() {
+        #[derive(Serialize)]
+        struct Order {
+            note: Option<u8>,
+            #[serde(flatten)]
+            counts: BTreeMap<char, u8>,
+        }
+        let counts = BTreeMap::from([('a', 1)]);
+        assert_eq!(form(&counts), form(Order { note: None, counts: counts.clone() }));
+        assert_ne!(form(BTreeMap::from([('a', None::<u8>)])), form(BTreeMap::<char, u8>::new()));
     }
 
     fn random_value(rng: &mut StdRng, depth: u8) -> Value {

@@ -109,10 +109,10 @@ impl<T> Codec<T> {
         (self.schema)()
     }
 
-    /// Checks that a value would arrive unchanged on another node. A release build only does so if it `is_sent` there.
+    /// Checks that a value would arrive unchanged on another node. A release build only does so if it `is_read_back`.
     #[inline]
-    pub fn check(&self, value: &T, is_sent: bool) -> Result<(), Unsendable> {
-        if is_sent || self.is_checked { self.append_checked(value, &mut Vec::new()) } else { Ok(()) }
+    pub fn check(&self, value: &T, is_read_back: bool) -> Result<(), Unsendable> {
+        if is_read_back || self.is_checked { self.append_checked(value, &mut Vec::new()) } else { Ok(()) }
     }
 
     /// Like [`Codec::append`], but fails unless the value will be read back unchanged.

@@ -3,7 +3,10 @@
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use outpost_call::context::wire::{Decode, Encode};
+use outpost_call::context::{
+    idempotency::IDEMPOTENCY_KEY,
+    wire::{Decode, Encode},
+};
 use outpost_proto::shard::Key;
 use prost::{
     Message as _,
@@ -15,7 +18,7 @@ use super::{
     codec::{Codec, Unsendable},
     metadata::CallMetadata,
 };
-use crate::state::error::JsonError;
+use crate::{delivery::saved_call::delivered_entry, state::error::JsonError};
 
 /// The initial capacity of the buffer for a message, in bytes.
 const USUAL_SIZE: usize = 256;
@@ -117,20 +120,35 @@ pub struct JsonRequest<A> {
     pub args: A,
     /// Whether the request arrived as JSON, in which case the response is going to be encoded too.
     pub is_decoded: bool,
-    /// Whether that JSON comes from a handle or a stored call, so that the response is going to be decoded as well.
-    pub is_typed: bool,
+    /// Whether the response is going to be decoded, by a handle on another node, as a reply, or for a retry.
+    pub is_read_back: bool,
     metadata: Option<Box<CallMetadata>>,
 }
 
 impl<A> JsonRequest<A> {
     #[inline]
     pub fn new(key: Option<Key>, args: A) -> Self {
-        Self { key, args, is_decoded: false, is_typed: false, metadata: None }
+        Self { key, args, is_decoded: false, is_read_back: false, metadata: None }
     }
 
     #[inline]
     pub fn key(&self) -> Option<&Key> {
         self.key.as_ref()
+    }
+
+    /// Corrects [`JsonRequest::is_read_back`] with what the call's metadata says.
+    #[inline]
+    pub fn inspect_metadata(request: &mut Request<Self>) {
+        let metadata = request.metadata();
+        if metadata.is_empty() {
+            return;
+        }
+        let message = request.get_ref();
+        let is_read_back = match delivered_entry(metadata) {
+            Some(entry) => entry.has_reply(),
+            None => message.is_read_back || (!message.is_decoded && metadata.as_ref().contains_key(IDEMPOTENCY_KEY)),
+        };
+        request.get_mut().is_read_back = is_read_back;
     }
 
     /// Copies the call's metadata into its message, for a method that takes [`CallMetadata`].
@@ -192,7 +210,7 @@ impl<A: MethodArgs> Decode for JsonRequest<A> {
             Status::new(if envelope.typed { Code::Internal } else { Code::InvalidArgument }, describe(error))
         })?;
         let key = (!envelope.key.is_empty()).then(|| Key::new(&envelope.key));
-        Ok(Self { key, args, is_decoded: true, is_typed: envelope.typed, metadata: None })
+        Ok(Self { key, args, is_decoded: true, is_read_back: envelope.typed, metadata: None })
     }
 }
 
@@ -237,5 +255,37 @@ impl<A: Returns<T>, T: Send + Sync> Decode for JsonResponse<A, T> {
             |problem| Status::internal(format!("failed to decode the response of `{}`: {problem}", A::PATH));
         let envelope = Envelope::decode(bytes).map_err(|error| undecodable(error.to_string()))?;
         A::RESPONSE.decode(&envelope.json).map(Self::new).map_err(|error| undecodable(error.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use outpost_call::context::headers::OUTBOX_ENTRY;
+    use outpost_store::entry::EntryId;
+    use tonic::metadata::MetadataValue;
+
+    use super::*;
+
+    fn is_read_back(mut request: Request<JsonRequest<()>>) -> bool {
+        JsonRequest::inspect_metadata(&mut request);
+        request.get_ref().is_read_back
+    }
+
+    #[test]
+    fn response_to_a_delivery_is_only_read_back_as_a_reply() {
+        for (reply_to, expected) in [("", false), ("/Orders/charged", true)] {
+            let entry = EntryId { reply_to: reply_to.to_owned(), ..EntryId::default() };
+            let mut request = Request::new(JsonRequest { is_read_back: true, ..JsonRequest::new(None, ()) });
+            request.metadata_mut().insert_bin(OUTBOX_ENTRY, MetadataValue::from_bytes(&entry.encode_to_vec()));
+            assert_eq!(is_read_back(request), expected);
+        }
+    }
+
+    #[test]
+    fn response_to_a_local_call_is_read_back_if_it_has_a_key() {
+        let mut request = Request::new(JsonRequest::new(None, ()));
+        request.metadata_mut().insert("idempotency-key", MetadataValue::from_static("first"));
+        assert!(is_read_back(request));
+        assert!(!is_read_back(Request::new(JsonRequest::new(None, ()))));
     }
 }

@@ -107,7 +107,7 @@ pub trait NoResult {
 
 impl<T> NoResult for ReturnType<T> {}
 
-/// Returns the response for a method's result. `is_sent` is set if a handle on another node will decode it.
+/// Returns the response for a method's result. `is_read_back` is that of the request.
 ///
 /// If `must_encode` is set, this fails for a value that JSON cannot represent. An entity's change is then rolled back,
 /// whereas it would be committed by the time that the response is encoded.
@@ -115,11 +115,11 @@ impl<T> NoResult for ReturnType<T> {}
 pub fn respond<A: Returns<T>, T, E>(
     result: Result<T, E>,
     refusals: &RefusalCodec<E>,
-    is_sent: bool,
+    is_read_back: bool,
     must_encode: bool,
 ) -> std::result::Result<JsonResponse<A, T>, Status> {
     let value = result.map_err(|error| hide_cause(A::PATH, error.into_status(refusals.encode)))?;
-    A::RESPONSE.check(&value, is_sent).map_err(unsendable_response::<A>)?;
+    A::RESPONSE.check(&value, is_read_back).map_err(unsendable_response::<A>)?;
     if must_encode {
         A::RESPONSE.hash(&value).map_err(unsendable_response::<A>)?;
     }
@@ -130,12 +130,12 @@ pub fn respond<A: Returns<T>, T, E>(
 pub fn respond_with_stream<A: Returns<T>, T: 'static, E>(
     result: Result<Streaming<T>, E>,
     refusals: &RefusalCodec<E>,
-    is_sent: bool,
+    is_read_back: bool,
 ) -> std::result::Result<BoxStream<T>, Status> {
     let items = result.map_err(|error| hide_cause(A::PATH, error.into_status(refusals.encode)))?;
     Ok(Box::pin(items.map(move |item| {
         let item = item.map_err(|status| hide_cause(A::PATH, status))?;
-        A::RESPONSE.check(&item, is_sent).map_err(unsendable_response::<A>)?;
+        A::RESPONSE.check(&item, is_read_back).map_err(unsendable_response::<A>)?;
         Ok(item)
     })))
 }
