@@ -58,14 +58,17 @@ pub(super) fn fake_trait(service: &Service) -> TokenStream {
 pub(super) fn impls(service: &Service) -> TokenStream {
     let handle = service.item("Handle");
     let fake = service.item("Fake");
-    let signatures: Vec<_> = service.methods.iter().map(|method| local_signature(service, method)).collect();
+    let declarations = service.methods.iter().map(|method| local_signature(service, method, &quote!(request)));
+    // Binding the request again in the body would copy it.
+    let request = quote! { #[allow(unused_mut)] mut request };
+    let signatures: Vec<_> = service.methods.iter().map(|method| local_signature(service, method, &request)).collect();
     let faked = service.methods.iter().map(|method| fake_body(service, method));
     let dispatch = dispatch(service);
     let registration = registration(service, &signatures);
     let definition = definition(service);
     quote! {
         trait __OutpostLocal: ::core::marker::Send + ::core::marker::Sync + 'static {
-            #(#signatures;)*
+            #(#declarations;)*
         }
 
         impl<__Fake: #fake> __OutpostLocal for __outpost::Fake<__Fake> {
@@ -101,11 +104,11 @@ fn response_type(service: &Service, method: &Method) -> TokenStream {
     }
 }
 
-fn local_signature(service: &Service, method: &Method) -> TokenStream {
+fn local_signature(service: &Service, method: &Method, parameter: &TokenStream) -> TokenStream {
     let ident = &method.ident;
     let request = request_type(service, method);
     let response = response_type(service, method);
-    quote! { fn #ident(&self, request: __outpost::Request<#request>) -> ::outpost::codegen::CallFuture<'_, #response> }
+    quote! { fn #ident(&self, #parameter: __outpost::Request<#request>) -> ::outpost::codegen::CallFuture<'_, #response> }
 }
 
 /// Implements the local trait for the user's type, and lets `Module` find it.
@@ -214,7 +217,6 @@ fn read_metadata(method: &Method) -> Option<TokenStream> {
     }
     let keep = method.takes_metadata().then(|| quote! { __outpost::JsonRequest::keep_metadata(&mut request); });
     Some(quote! {
-        let mut request = request;
         __outpost::JsonRequest::inspect_metadata(&mut request);
         #keep
     })
