@@ -29,6 +29,8 @@ LIMIT = 1800
 BUILD_FAILURE = re.compile(r"build (\d+ )?failed|but module .* failed to start")
 # Maximum number of lines that `outpost dev --watch` may print for a successful rebuild, including node logs.
 MAX_REBUILD_LINES = 5
+# Matches Cargo's warnings about the patches with which `outside.sh` provides the packaged crates.
+UNUSED_PATCH = re.compile(r"^(warning: patch `|help: Check that the patched).*\n( {6}\S.*\n)*", re.MULTILINE)
 
 
 class Terminal:
@@ -170,7 +172,8 @@ class Reader:
 
     def check_rebuild_output(self, last_line):
         """Checks how many lines were printed from the last edit up to and including `last_line`."""
-        lines = self.terminal.seen[self.lines_before_edit :]
+        output = "".join(self.terminal.seen[self.lines_before_edit :])
+        lines = UNUSED_PATCH.sub("", output).splitlines(keepends=True)
         count = next(index for index, line in enumerate(lines, 1) if last_line in line)
         assert count <= MAX_REBUILD_LINES, f"the rebuild printed {count} lines:\n{''.join(lines[:count])}"
 
