@@ -14,14 +14,16 @@ use outpost_placement::{Command, Notice, State, StateLocation, StoreLineage, Sto
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 use tokio::{sync::watch, time::Instant};
 
-use crate::{Log, Member, Members, view};
+use crate::{Lifecycle, Log, Member, Members, view};
 
 /// Returns a running node that has a better claim to the valid data than the node `me`, which uses `own`, and the reason.
 pub fn rival<'a>(me: &NodeId, own: &StoreLineage, members: &'a Members) -> Option<(&'a NodeId, &'static str)> {
     let reason = |member: &Member| {
+        // A node only starts to report the health of its lease once it has joined.
+        let has_lease = member.lifecycle != Lifecycle::Joining && member.lease.is_held();
         if member.store.replaced.contains(&own.instance) {
             Some("it is a former primary, and the database has failed over")
-        } else if member.lease.is_held() && own.is_copy_of(&member.store.instance) {
+        } else if has_lease && own.is_copy_of(&member.store.instance) {
             Some("it is a copy of a database that is still in use")
         } else {
             None
