@@ -81,7 +81,7 @@ impl Db {
     ///   each other, so one client cannot obtain the result of another.
     /// - `request` is what the client has sent, apart from the method and URL. It detects a key that is reused.
     ///
-    /// `Ok` commits the transaction and the result, which is kept as JSON for `store.dedupe_ttl`. Every attempt
+    /// `Ok` commits the transaction and the result, which is kept as JSON for `store.dedupe_ttl`. With a key, every attempt
     /// returns what is read back from that, so a field with `#[serde(skip)]` has its default. `Err` rolls the transaction back.
     /// If the error is a `Refusal`, or a [`Status`] that blames the request, it is kept in the same way, and every retry
     /// receives it. After any other error, including one of authentication or authorization, a retry runs `work` again.

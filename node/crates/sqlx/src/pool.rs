@@ -28,7 +28,7 @@ const TRUSTED_FOR: Duration = Duration::from_millis(500);
 
 /// How long a query can continue after its future has been dropped. It may commit in that time.
 const ABANDONED_QUERY_TIMEOUT: Duration = Duration::from_millis(50);
-/// The same for a transaction that has been dropped, which needs a round trip to roll back.
+/// How long the pool waits for a dropped transaction, which needs a round trip to roll back.
 const ABANDONED_TRANSACTION_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Makes the server notice a closed connection during a query, and cancel that.

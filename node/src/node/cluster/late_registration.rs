@@ -12,7 +12,7 @@ use tokio::{sync::watch, task::JoinSet, time::sleep};
 
 use super::registrar::Registrar;
 
-/// What a node that has not registered yet runs by.
+/// A node uses these values in place of the log until it has registered.
 #[derive(Debug, Clone)]
 pub(crate) struct LateRegistration {
     pub(crate) placement: watch::Receiver<Arc<State>>,

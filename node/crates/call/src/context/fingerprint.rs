@@ -13,7 +13,8 @@ use crate::auth::client::Token;
 const VARYING: &str = "accept* cache-control connect-* connection content-* date early-data expect grpc-* host \
     idempotency-key keep-alive origin outpost-* pragma priority referer sec-* te transfer-encoding user-agent x-grpc-web \
     x-user-agent";
-/// The same for the headers of proxies, CDNs and tracing. Some vendors also pass on identities, so they get no wildcard.
+/// Proxies, CDNs and tracing systems add these headers to each attempt. A vendor that also passes on identities gets no
+/// wildcard.
 const VARYING_IN_TRANSIT: &str = "b3 baggage cdn-loop cf-connecting-* cf-ip* cf-ray cf-visitor cloudfront-* fastly-* \
     fly-client-ip fly-forwarded-* fly-region forwarded newrelic rndr-id total-route-time true-client-ip via x-amz-cf-id \
     x-appgw-* x-arr-log-id x-azure-* x-b3-* x-client-ip x-client-port x-datadog-* x-envoy-* x-forwarded-for \
