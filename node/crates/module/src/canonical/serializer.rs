@@ -212,7 +212,7 @@ struct Container<'a> {
     out: &'a mut Vec<u8>,
     /// The position of each member, unless their order matters.
     starts: Option<Vec<usize>>,
-    /// Whether the entries of this map are the fields of a struct.
+    /// Whether some entries of this map may be the fields of a struct.
     has_fields: bool,
 }
 
@@ -282,7 +282,18 @@ impl ser::SerializeMap for Container<'_> {
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        if self.has_fields { self.add_value_of_field(value) } else { value.serialize(Writer(self.out)) }
+        value.serialize(Writer(self.out))
+    }
+
+    fn serialize_entry<K, V>(&mut self, key: &K, value: &V) -> Result<(), Error>
+    where
+        K: Serialize + ?Sized,
+        V: Serialize + ?Sized,
+    {
+        self.add(key)?;
+        // serde passes the name of a field as a `str`, whereas the key of a flattened map is a sized type.
+        let is_field = self.has_fields && type_name::<K>() == type_name::<str>();
+        if is_field { self.add_value_of_field(value) } else { self.serialize_value(value) }
     }
 
     fn end(self) -> Result<(), Error> {
@@ -322,6 +333,24 @@ mod tests {
         let counts = BTreeMap::from([('a', 1)]);
         assert_eq!(form(&counts), form(Order { note: None, counts: counts.clone() }));
         assert_ne!(form(BTreeMap::from([('a', None::<u8>)])), form(BTreeMap::<char, u8>::new()));
+    }
+
+    #[test]
+    fn flattened_map_keeps_its_null_entries() {
+        #[derive(Serialize)]
+        struct Patch {
+            #[serde(flatten)]
+            note: Note,
+            #[serde(flatten)]
+            fields: BTreeMap<&'static str, Option<u8>>,
+        }
+        #[derive(Serialize)]
+        struct Note {
+            note: Option<u8>,
+        }
+        for fields in [BTreeMap::from([("a", None)]), BTreeMap::new()] {
+            assert_eq!(form(&fields), form(Patch { note: Note { note: None }, fields }));
+        }
     }
 
     fn random_value(rng: &mut StdRng, depth: u8) -> Value {
