@@ -106,15 +106,25 @@ async fn pool_drops_the_sessions_that_it_has_opened_while_the_database_was_read_
 
 #[tokio::test]
 async fn node_on_a_copy_does_not_forward_to_the_original() {
+    check_that_copy_does_not_forward("off", "the node uses another copy of the store").await;
+}
+
+#[tokio::test]
+async fn node_on_a_read_only_copy_does_not_forward_to_the_original() {
+    check_that_copy_does_not_forward("on", "although node `n1` can write").await;
+}
+
+async fn check_that_copy_does_not_forward(read_only: &str, problem: &str) {
     let original = Postgres::start().await;
     let mut cluster = start(1, &original).await;
     cluster.move_module("site", "n1").await;
     let copy = original.standby().await;
     copy.sql("SELECT pg_promote()").await;
     copy.sql("DELETE FROM orders").await;
+    set_read_only(&copy, read_only).await;
     cluster.set("store.url", &copy.url());
     cluster.add("n2").await;
-    wait_for_problem(&cluster, "n2", "the node uses another copy of the store").await;
+    wait_for_problem(&cluster, "n2", problem).await;
     let response = timeout(Duration::from_secs(1), orders_at(&cluster, "n2")).await;
     assert_ne!(response, Ok((200, "1".to_owned())));
 }

@@ -49,7 +49,7 @@ use tokio::{
 };
 
 use crate::{
-    LeaseView, Members,
+    LeaseView, Member, Members,
     lease::{
         detector::FailureDetector,
         table::{Leadership, LeaseTable},
@@ -82,9 +82,10 @@ pub(crate) struct Shared {
     pub(crate) silent: watch::Sender<BTreeSet<Incarnation>>,
     /// Whether the store had no owner when this node opened it, because an operator has released it.
     is_taken_over: bool,
-    /// The instance of the store that this node has opened, unless that was read-only and may be a copy itself. The node
-    /// is a witness to any change after that.
-    first_instance: Option<String>,
+    /// The instance of the store that this node has opened.
+    first_instance: String,
+    /// Whether that was read-only. It may then be a copy itself, which its log cannot show.
+    was_read_only: bool,
     /// The head that the last renewal returned.
     pub(crate) head: watch::Sender<Option<LogHead>>,
     /// Notified when the next renewal should not wait for its turn.
@@ -168,16 +169,28 @@ impl Log {
 
     /// Returns `true` if the store was read-only when this node opened it.
     pub fn was_read_only(&self) -> bool {
-        self.0.first_instance.is_none()
+        self.0.was_read_only
+    }
+
+    /// Returns the first instance of the store, unless that was read-only. The node is a witness to any change after it.
+    fn first_writable_instance(&self) -> Option<&String> {
+        (!self.0.was_read_only).then_some(&self.0.first_instance)
     }
 
     /// Returns the members without those on another database, so that a copy never serves the data of its original.
     pub fn related(&self, mut members: Arc<Members>) -> Arc<Members> {
         let state = self.current_state();
         let own = &state.store.lineage;
-        let is_witness = self.0.first_instance.as_ref().is_some_and(|first| *first != own.instance);
-        if members.values().any(|member| own.is_unrelated_to(&member.store, is_witness)) {
-            Arc::make_mut(&mut members).retain(|_, member| !own.is_unrelated_to(&member.store, is_witness));
+        let is_witness = self.first_writable_instance().is_some_and(|first| *first != own.instance);
+        // Until a node has written to a copy, the log still has the lineage of the original.
+        let may_be_copy = self.0.was_read_only
+            && self.0.first_instance != own.instance
+            && state.incarnation(&self.0.me.node).as_ref() != Some(&self.0.me);
+        let is_related = |node: &NodeId, member: &Arc<Member>| {
+            *node == self.0.me.node || !(may_be_copy || own.is_unrelated_to(&member.store, is_witness))
+        };
+        if !members.iter().all(|(node, member)| is_related(node, member)) {
+            Arc::make_mut(&mut members).retain(|node, member| is_related(node, member));
         }
         members
     }

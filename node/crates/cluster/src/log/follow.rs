@@ -136,7 +136,7 @@ impl Log {
         let dialect = self.0.tables.0.dialect();
         let found = FoundStore { dialect, instance, timeline: &timeline, location: self.store_location() };
         let last_written = self.0.head.borrow().as_ref().map(|head| head.store.instance.clone());
-        let is_witness = self.0.first_instance.clone().or(last_written).is_some_and(|used| used != *instance);
+        let is_witness = self.first_writable_instance().cloned().or(last_written).is_some_and(|used| used != *instance);
         let may_be_copy = !is_witness && found.may_be_copy(&replica.state);
         let proposal = self.proposal(Command::ChangeStore { instance: instance.clone(), timeline, may_be_copy });
         let (entry, changed) = replica.extend(position, &proposal).expect("a change of the store is never rejected");

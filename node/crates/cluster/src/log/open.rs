@@ -136,7 +136,7 @@ impl Log {
     pub async fn open(options: LogOptions) -> Result<Self, OpenError> {
         let deadline = Instant::now() + options.timeout;
         let tables = &options.tables;
-        let (is_taken_over, instance) = loop {
+        let (is_taken_over, first_instance) = loop {
             let owner = options.retry(deadline, || tables.owner()).await?;
             let is_released = owner.as_ref().map(|owner| owner.name.is_empty());
             options.check_owner(owner.unwrap_or_default())?;
@@ -146,7 +146,7 @@ impl Log {
             }
             options.retry(deadline, || options.create(identity.clone())).await?;
         };
-        let first_instance = if tables.0.engine.is_read_only() { None } else { Some(instance) };
+        let was_read_only = tables.0.engine.is_read_only();
         let (replica, _) = options.retry(deadline, || follow::load(tables)).await?;
 
         // The clock makes generations increase even if the log has forgotten the previous process.
@@ -167,6 +167,7 @@ impl Log {
             silent: watch::Sender::default(),
             is_taken_over,
             first_instance,
+            was_read_only,
             head: watch::Sender::default(),
             renew_now: Notify::new(),
             peers: PeerConnections::new(options.trust),
