@@ -252,10 +252,15 @@ impl Postgres {
 
     /// Starts PgBouncer in transaction mode, with two connections to the server. Returns it with its port.
     pub async fn bouncer(&self) -> (Daemon, u16) {
+        self.bouncer_with("pool_mode = transaction\ndefault_pool_size = 2").await
+    }
+
+    /// Like [`Self::bouncer`], but with other lines for the pool in `pgbouncer.ini`.
+    pub async fn bouncer_with(&self, pool: &str) -> (Daemon, u16) {
         let port = ports::reserve().port();
         let settings = format!(
             "[databases]\nshop = host=127.0.0.1 port={} user=shop\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port \
-             = {port}\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\ndefault_pool_size = 2\n",
+             = {port}\nunix_socket_dir =\nauth_type = any\n{pool}\n",
             self.port
         );
         self.write("pgbouncer.ini", settings.as_bytes());

@@ -7,7 +7,9 @@
 
 use std::{
     collections::HashMap,
+    future::pending,
     net::SocketAddr,
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -33,6 +35,7 @@ pub struct Proxy {
     losing: Arc<AtomicU64>,
     /// Connection generation, which starts at 1 and is incremented by [`Proxy::cut`].
     cut: watch::Sender<u64>,
+    silence: watch::Sender<()>,
     held: Backlog,
     _tasks: JoinSet<()>,
 }
@@ -68,16 +71,22 @@ impl Proxy {
         let datagrams = UdpSocket::bind(address).await.expect("failed to bind UDP socket");
         let losing = Arc::default();
         let cut = watch::Sender::new(1);
+        let silence = watch::Sender::default();
         let held = Backlog::default();
         let mut tasks = JoinSet::new();
-        tasks.spawn(streams(listener, node, Arc::clone(&losing), cut.clone(), held.clone()));
+        tasks.spawn(streams(listener, node, Arc::clone(&losing), cut.clone(), silence.clone(), held.clone()));
         tasks.spawn(gossip(Arc::new(datagrams), node));
-        Self { address, losing, cut, held, _tasks: tasks }
+        Self { address, losing, cut, silence, held, _tasks: tasks }
     }
 
     /// Drops all responses on proxied connections until the next call to [`Self::cut`].
     pub fn drop_responses(&self) {
         self.losing.store(*self.cut.borrow(), Ordering::SeqCst);
+    }
+
+    /// Forwards nothing more on the connections that are open, and never closes them. New connections work.
+    pub fn silence_connections(&self) {
+        self.silence.send_replace(());
     }
 
     /// Stops forwarding responses and waits until a connection has buffered `bytes` bytes.
@@ -120,12 +129,14 @@ async fn streams(
     node: SocketAddr,
     losing: Arc<AtomicU64>,
     cut: watch::Sender<u64>,
+    silence: watch::Sender<()>,
     held: Backlog,
 ) {
     let mut open = JoinSet::new();
     while let Ok((client, _)) = listener.accept().await {
         let losing = Arc::clone(&losing);
         let mut cut = cut.subscribe();
+        let mut silence = silence.subscribe();
         let held = held.clone();
         open.spawn(async move {
             let Ok(server) = TcpStream::connect(node).await else { return };
@@ -133,12 +144,13 @@ async fn streams(
             let (from_server, to_server) = server.into_split();
             let made_at = *cut.borrow_and_update();
             // Wait for both directions, so that responses are still delivered after the node closes the connection.
-            let both = join(
+            let mut both = pin!(join(
                 forward(from_client, to_server, Backlog::default(), || false),
                 forward(from_server, to_client, held, || losing.load(Ordering::SeqCst) >= made_at),
-            );
+            ));
             tokio::select! {
-                _ = both => {}
+                _ = &mut both => {}
+                _ = silence.changed() => pending().await,
                 _ = cut.changed() => {}
             }
         });

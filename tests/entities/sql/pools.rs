@@ -67,6 +67,36 @@ async fn jobs_run_again_when_the_server_reappears_at_another_address() {
     check_that_jobs_recover(&shop, || proxy.drop_responses()).await;
 }
 
+/// The server never learns that the old session is gone, so that keeps its locks until somebody ends it.
+#[tokio::test]
+async fn jobs_run_again_when_only_the_open_connections_go_silent() {
+    let database = Postgres::start().await;
+    let proxy = Proxy::before((Ipv4Addr::LOCALHOST, database.port).into()).await;
+    let url = database.url_at(proxy.address.port());
+    let setup = nodes(1).set("store.url", &url).set("sql.max_connections", "2").set("store.timeout", "1s");
+    let shop = Shop::on(setup, database).await;
+    check_that_jobs_recover(&shop, || proxy.silence_connections()).await;
+}
+
+#[tokio::test]
+async fn transactions_continue_when_only_the_store_has_to_reconnect() {
+    let database = Postgres::start().await;
+    let shop = Shop::on(nodes(1).set("store.url", &database.url()).set("store.timeout", "1s"), database).await;
+    let lock = session(&shop.database, "SELECT pg_advisory_lock(1)").await;
+    let id = shop.senders.jobs.enqueue(EffectsCall::held(1)).await.unwrap();
+    wait_for_blocked(&shop.database, 1).await;
+    let backend = async || sqlx::query_scalar::<_, i32>("SELECT pg_backend_pid()").fetch_one(&shop.senders.db).await;
+    let first = backend().await.unwrap();
+
+    let renewals = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+        WHERE query LIKE '%outpost_leases%' AND pid <> pg_backend_pid()";
+    shop.database.sql(renewals).await;
+    until("a new connection", async || (backend().await.unwrap() != first).then_some(()).ok_or_else(String::new)).await;
+    drop(lock);
+    assert_eq!(shop.effects().await, ["held|0"]);
+    assert_eq!(shop.senders.jobs.get(&id).await.unwrap().unwrap().attempts.len(), 1);
+}
+
 #[tokio::test]
 async fn jobs_also_run_again_on_the_pool_of_the_application() {
     let database = Postgres::start().await;

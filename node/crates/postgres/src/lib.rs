@@ -58,7 +58,7 @@ use tokio_postgres::{Client, Error, SimpleQueryMessage, error::SqlState, types::
 
 use connections::{ConnectionPool, PipelinedConnection};
 use dedicated::DedicatedSession;
-pub use follower::{LocatedPrimary, PrimaryFollower, ServerProcess};
+pub use follower::{LocatedPrimary, PrimaryFollower};
 use primary::Primary;
 pub use server::{PgServer, UrlError};
 use values::{PgParameter, PgValue, columns, has_any};

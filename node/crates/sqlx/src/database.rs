@@ -22,7 +22,7 @@ use sqlx::{Connection as _, PgConnection, PgPool, Row as _, postgres::PgConnectO
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    Db, Migrations, SqlModule,
+    Db, Migrations, SqlModule, cancellation,
     error::DatabaseError,
     pool::{self, PoolTarget},
     pooler, schemas,
@@ -33,7 +33,7 @@ use crate::{
 const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between health checks, which are skipped while the pool has an idle connection.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pool, migrations and schemas that a program declares.
 #[derive(Debug, Default)]
@@ -106,9 +106,13 @@ impl NodeDatabase {
         if !program.modules.is_empty() {
             pooler::check(&pool.connect_options()).await?;
         }
-        let environment = TxEnvironment::new(settings.store.schema.clone(), Some(follower.clone()));
-        let db = Db::new(pool, Arc::new(environment));
         let is_adopted = program.pool.is_some();
+        let mut environment = TxEnvironment::new(settings.store.schema.clone(), Some(follower.clone()));
+        if !is_adopted {
+            let is_watched = timeout(QUERY_TIMEOUT, cancellation::is_watched(&pool)).await;
+            environment.is_watched = is_watched.unwrap_or(Err(sqlx::Error::PoolTimedOut))?;
+        }
+        let db = Db::new(pool, Arc::new(environment));
         Ok(Self { db, follower, target: Some(target), is_adopted, isolated: BTreeMap::new(), unrecorded: None })
     }
 
@@ -222,7 +226,7 @@ impl NodeDatabase {
                 continue;
             }
             let record = async { own.record(&mut *self.db.acquire().await?).await };
-            match timeout(RECORD_TIMEOUT, record).await.unwrap_or(Err(sqlx::Error::PoolTimedOut)) {
+            match timeout(QUERY_TIMEOUT, record).await.unwrap_or(Err(sqlx::Error::PoolTimedOut)) {
                 Ok(()) => return,
                 Err(error) => tracing::warn!(%error, "failed to record the checked queries of this release; retrying"),
             }

@@ -2,7 +2,9 @@
 
 use std::{ops::Deref, sync::Arc};
 
+use async_stream::try_stream;
 use futures_util::{future::BoxFuture, stream::BoxStream};
+use outpost_call::context::deadline;
 use outpost_core::{config::SchemaName, debug_fields};
 use outpost_module::{Context, FactoryInputs, NodeFactoryInputs, Parameter, Requirements};
 use sqlx::{
@@ -12,6 +14,7 @@ use sqlx::{
 
 use crate::{
     batches,
+    cancellation::TaggedConnection,
     pool::PoolChain,
     tx::{Tx, TxEnvironment},
 };
@@ -118,6 +121,15 @@ impl Db {
     pub(crate) fn context(&self) -> Option<&Context> {
         self.0.context.as_ref()
     }
+
+    /// Returns `true` if the current call can time out, and the pool would let its query continue.
+    fn needs_tag(&self) -> bool {
+        !self.0.environment.is_watched && deadline::remaining().is_some()
+    }
+
+    async fn tagged_connection(self) -> sqlx::Result<TaggedConnection> {
+        TaggedConnection::acquire(self.pool(), self.0.environment.runtime.clone()).await
+    }
 }
 
 impl Deref for Db {
@@ -160,7 +172,16 @@ impl<'c> Executor<'c> for &Db {
     where
         'c: 'e,
     {
-        self.pool().fetch_many(query)
+        if !self.needs_tag() {
+            return self.pool().fetch_many(query);
+        }
+        let connection = self.clone().tagged_connection();
+        Box::pin(try_stream! {
+            let mut connection = connection.await?;
+            for await item in connection.get_mut().fetch_many(query) {
+                yield item?;
+            }
+        })
     }
 
     fn fetch_optional<'e, 'q: 'e, E: Execute<'q, Postgres> + 'q>(
@@ -170,7 +191,11 @@ impl<'c> Executor<'c> for &Db {
     where
         'c: 'e,
     {
-        self.pool().fetch_optional(query)
+        if !self.needs_tag() {
+            return self.pool().fetch_optional(query);
+        }
+        let connection = self.clone().tagged_connection();
+        Box::pin(async move { connection.await?.get_mut().fetch_optional(query).await })
     }
 
     fn prepare_with<'e>(self, sql: SqlStr, parameters: &'e [PgTypeInfo]) -> BoxFuture<'e, sqlx::Result<PgStatement>>

@@ -15,8 +15,9 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{
     Db, Tx,
-    attempt::{AttemptTx, SessionTag},
+    attempt::AttemptTx,
     commit::{LastStatement, STAGED_DATA},
+    session_tag::SessionTag,
 };
 
 /// The SQLSTATE that the store's functions raise if the delivery has ended.
@@ -38,7 +39,7 @@ impl DeliveryTx {
             return Err(CallError::NoTransaction("other jobs are using their half of `sql.max_connections`"));
         };
         let tag = SessionTag::new(db.pool().connect_options());
-        let mut statement = format!("BEGIN; {}", tag.statement());
+        let mut statement = format!("BEGIN; SET LOCAL application_name = {}", tag.literal());
         // If this node freezes, its row locks must not hold up the next attempt.
         if let Some(limit_ms) = idle_limit_ms() {
             statement += &format!("; SET LOCAL idle_in_transaction_session_timeout = {limit_ms}");

@@ -17,7 +17,9 @@ impl Failover {
         tokio::select! {
             biased;
             result = work => result,
-            Ok(()) = self.0.changed() => Err(Status::unavailable("the database failed over during the transaction").into()),
+            Ok(()) = self.0.changed() => {
+                Err(Status::unavailable("the database or its proxy failed over during the transaction").into())
+            }
         }
     }
 }

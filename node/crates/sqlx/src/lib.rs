@@ -19,6 +19,7 @@
 
 mod attempt;
 mod batches;
+mod cancellation;
 mod commit;
 mod cron;
 mod database;
@@ -33,6 +34,7 @@ mod permits;
 mod pool;
 mod pooler;
 mod schemas;
+mod session_tag;
 mod tx;
 
 pub use cron::TxFunction;

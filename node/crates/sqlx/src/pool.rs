@@ -8,8 +8,8 @@ use std::{
     time::Duration,
 };
 
-use outpost_database::text::{describe, location, run, server_error};
-use outpost_postgres::{LocatedPrimary, PrimaryFollower, ServerProcess};
+use outpost_database::text::{describe, location};
+use outpost_postgres::{LocatedPrimary, PrimaryFollower};
 use parking_lot::Mutex;
 use sqlx::{
     ConnectOptions as _, Connection as _, PgConnection, PgPool,
@@ -18,22 +18,17 @@ use sqlx::{
 };
 use tokio::time::{Instant, timeout};
 
-use crate::{error::DatabaseError, permits::DeliveryPermits};
+use crate::{
+    cancellation::{finish_query, watch_client},
+    error::DatabaseError,
+    permits::DeliveryPermits,
+};
 
 /// How long a health check waits for a connection.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a connection is trusted after sqlx has tested it on its return to the pool, as in HikariCP.
 const TRUSTED_FOR: Duration = Duration::from_millis(500);
-
-/// How long a query can continue after its future has been dropped. It may commit in that time.
-const ABANDONED_QUERY_TIMEOUT: Duration = Duration::from_millis(50);
-/// How long the pool waits for a dropped transaction, which needs a round trip to roll back.
-const ABANDONED_TRANSACTION_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Makes the server notice a closed connection during a query, and cancel that.
-const WATCH_CLIENT: &str = "SELECT set_config('client_connection_check_interval', '50ms', false) \
-    WHERE current_setting('client_connection_check_interval', true) = '0'";
 
 /// A pool, and those that have replaced it.
 ///
@@ -96,10 +91,10 @@ struct PrimaryState {
 #[derive(Debug)]
 pub(crate) struct PoolTarget {
     state: Arc<PrimaryState>,
-    /// The current server, or `None` while it is being looked for.
-    primary: Option<LocatedPrimary>,
     /// The server that the pools were last pointed at.
-    server: ServerProcess,
+    primary: LocatedPrimary,
+    /// Whether the primary is being looked for.
+    is_lost: bool,
     has_failed_over: bool,
 }
 
@@ -125,27 +120,11 @@ impl PrimaryState {
     }
 }
 
-/// Returns `false` if the connection has to be closed, because that is the only way to cancel its query.
-async fn finish_query(connection: &mut PgConnection) -> sqlx::Result<bool> {
-    // sqlx queues a rollback without sending it.
-    let limit = if connection.should_flush() { ABANDONED_TRANSACTION_TIMEOUT } else { ABANDONED_QUERY_TIMEOUT };
-    // Unlike a ping, this costs no round trip if nothing is pending.
-    Ok(timeout(limit, connection.flush()).await.ok().transpose()?.is_some())
-}
-
-async fn watch_client(connection: &mut PgConnection) -> sqlx::Result<()> {
-    match run(connection, WATCH_CLIENT).await {
-        // A server on Windows refuses the setting.
-        Err(error) if server_error(&error).is_none() => Err(error),
-        _ => Ok(()),
-    }
-}
-
 impl PoolTarget {
     pub(crate) async fn locate(follower: PrimaryFollower) -> Result<Self, DatabaseError> {
         let primary = follower.locate().await?;
         let state = Arc::new(PrimaryState { follower, replaced_at: Mutex::default(), is_used: AtomicBool::new(false) });
-        Ok(Self { state, server: primary.server.clone(), primary: Some(primary), has_failed_over: false })
+        Ok(Self { state, primary, is_lost: false, has_failed_over: false })
     }
 
     /// Returns a pool that connects to the primary on demand.
@@ -170,12 +149,13 @@ impl PoolTarget {
     }
 
     async fn find_primary(&mut self) -> Result<&LocatedPrimary, DatabaseError> {
-        let primary = match self.primary.take() {
-            Some(primary) => primary,
-            None => self.state.follower.locate().await?,
-        };
-        self.has_failed_over |= std::mem::replace(&mut self.server, primary.server.clone()) != primary.server;
-        Ok(self.primary.insert(primary))
+        if self.is_lost {
+            let found = self.state.follower.locate().await?;
+            self.has_failed_over |= self.primary.is_cut_off(&found).await;
+            self.primary = found;
+            self.is_lost = false;
+        }
+        Ok(&self.primary)
     }
 
     async fn connect_options(&mut self) -> Result<PgConnectOptions, DatabaseError> {
@@ -220,11 +200,11 @@ impl PoolTarget {
     /// Returns `true` if the primary has to be looked for.
     fn forget_lost_primary(&mut self, is_promoted: bool) -> bool {
         self.has_failed_over |= is_promoted;
-        self.primary.take_if(|primary| is_promoted || self.state.follower.has_lost(primary));
-        self.primary.is_none()
+        self.is_lost |= is_promoted || self.state.follower.has_lost(&self.primary);
+        self.is_lost
     }
 
-    /// Returns `true` once if the server has been replaced, so that the connections in use may never get a response.
+    /// Returns `true` once if the connections in use may never get a response, because the server or the path to it is gone.
     pub(crate) fn take_failover(&mut self) -> bool {
         std::mem::take(&mut self.has_failed_over)
     }

@@ -40,12 +40,14 @@ pub(crate) struct TxEnvironment {
     /// Changes when the pools are replaced.
     pub(crate) replacements: watch::Sender<()>,
     /// The runtime that finishes commits. A module's own threads can stop at any time.
-    runtime: Handle,
+    pub(crate) runtime: Handle,
+    /// Whether the pool cancels abandoned queries by itself. See [`crate::cancellation`].
+    pub(crate) is_watched: bool,
 }
 
 impl TxEnvironment {
     pub(crate) fn new(schema: SchemaName, follower: Option<PrimaryFollower>) -> Self {
-        Self { schema, follower, replacements: watch::Sender::default(), runtime: Handle::current() }
+        Self { schema, follower, replacements: watch::Sender::default(), runtime: Handle::current(), is_watched: false }
     }
 }
 
@@ -173,7 +175,7 @@ impl Tx {
                 caller.closed().await;
                 sleep(ABANDONED_COMMIT_TIMEOUT).await;
             };
-            let failover = || Err(io::Error::other("the database failed over during the commit").into());
+            let failover = || Err(io::Error::other("the database or its proxy failed over during the commit").into());
             let result = tokio::select! {
                 biased;
                 result = commit.run() => result,

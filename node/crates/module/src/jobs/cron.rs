@@ -7,7 +7,7 @@ use std::{error::Error as _, future::poll_fn, panic::AssertUnwindSafe, sync::Arc
 
 use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use outpost_call::{
-    context::{error_marks::is_committed, panics::panic_text},
+    context::{CallContext, error_marks::is_committed, panics::panic_text},
     supervision::RunTimes,
 };
 use outpost_core::{BoxError, machine::ClusterClock};
@@ -22,7 +22,7 @@ use outpost_store::{
     jobs::row::{JobPayload, JobRow, NewJob},
 };
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use super::{
@@ -306,7 +306,9 @@ impl JobExecutor for CronExecutor {
         let Some(term) = tasks.gate().lease().valid_term() else {
             return Err(DeliveryError::Postponed("the node does not hold a lease".to_owned()).into());
         };
-        let result = self.run_leased(request.entry.clone(), term).await;
+        let mut call = CallContext::default();
+        call.deadline = Instant::now().checked_add(request.timeout);
+        let result = call.around(self.run_leased(request.entry.clone(), term)).await;
         if let Err(ExecutionError { error: DeliveryError::Failed(error), .. }) = &result {
             tasks.supervisor().task_failed(self.name, error);
         }

@@ -1,0 +1,100 @@
+//! Cancels a query on the pool whose future has been dropped, so that a job which has timed out doesn't commit it later.
+//!
+//! Closing its connection is free, but only works with our own pool, and a direct connection to a server that watches
+//! its clients. In all other cases, a call with a deadline pays a round trip to tag the session before each query.
+
+use std::time::Duration;
+
+use outpost_database::text::{literal, run, server_error};
+use sqlx::{Connection as _, PgConnection, PgPool, Postgres, Row as _, pool::PoolConnection};
+use tokio::{runtime::Handle, time::timeout};
+
+use crate::session_tag::SessionTag;
+
+/// How long a query can continue after its future has been dropped. It may commit in that time.
+const ABANDONED_QUERY_TIMEOUT: Duration = Duration::from_millis(50);
+/// How long the pool waits for a dropped transaction, which needs a round trip to roll back.
+const ABANDONED_TRANSACTION_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a connection has to get its name back.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Makes the server notice a closed connection during a query, and cancel that.
+const WATCH_CLIENT: &str = "SELECT set_config('client_connection_check_interval', '50ms', false) \
+    WHERE current_setting('client_connection_check_interval', true) = '0'";
+/// Returns a row if [`WATCH_CLIENT`] has worked, and the session is ours alone. A pooler applies the parameters of its
+/// client with `SET`, which gives them another source.
+const IS_WATCHED: &str = "SELECT FROM pg_settings WHERE name = 'DateStyle' AND source = 'client' \
+    AND current_setting('client_connection_check_interval', true) <> '0'";
+
+/// Prepares a new connection of our own pool.
+pub(crate) async fn watch_client(connection: &mut PgConnection) -> sqlx::Result<()> {
+    match run(connection, WATCH_CLIENT).await {
+        // A server on Windows refuses the setting.
+        Err(error) if server_error(&error).is_none() => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Returns `true` if closing a connection of our own pool cancels its query.
+pub(crate) async fn is_watched(pool: &PgPool) -> sqlx::Result<bool> {
+    Ok(!run(&mut *pool.acquire().await?, IS_WATCHED).await?.is_empty())
+}
+
+/// Waits for the query of a connection that has been released. Returns `false` if that has to be cancelled.
+pub(crate) async fn finish_query(connection: &mut PgConnection) -> sqlx::Result<bool> {
+    // sqlx queues a rollback without sending it.
+    let limit = if connection.should_flush() { ABANDONED_TRANSACTION_TIMEOUT } else { ABANDONED_QUERY_TIMEOUT };
+    // Unlike a ping, this costs no round trip if nothing is pending.
+    Ok(timeout(limit, connection.flush()).await.ok().transpose()?.is_some())
+}
+
+/// A connection that cancels its query when it is dropped.
+pub(crate) struct TaggedConnection(Option<TaggedSession>);
+
+struct TaggedSession {
+    connection: PoolConnection<Postgres>,
+    tag: SessionTag,
+    /// The `application_name` to restore, once it is known.
+    own_name: Option<String>,
+    runtime: Handle,
+}
+
+impl TaggedConnection {
+    /// Acquires a connection, which is cleaned up on `runtime`.
+    pub(crate) async fn acquire(pool: &PgPool, runtime: Handle) -> sqlx::Result<Self> {
+        let connection = pool.acquire().await?;
+        let tag = SessionTag::new(pool.connect_options());
+        let rename = format!("SHOW application_name; SET application_name = {}", tag.literal());
+        let mut tagged = Self(None);
+        let session = tagged.0.insert(TaggedSession { connection, tag, own_name: None, runtime });
+        session.own_name = Some(run(&mut session.connection, &rename).await?[0].try_get(0)?);
+        Ok(tagged)
+    }
+
+    pub(crate) fn get_mut(&mut self) -> &mut PgConnection {
+        &mut self.0.as_mut().expect("the session is only taken at the end").connection
+    }
+}
+
+impl Drop for TaggedConnection {
+    fn drop(&mut self) {
+        if let Some(session) = self.0.take() {
+            session.runtime.clone().spawn(session.release());
+        }
+    }
+}
+
+impl TaggedSession {
+    async fn release(mut self) {
+        if matches!(finish_query(&mut self.connection).await, Ok(false)) {
+            self.tag.interrupt().await;
+        } else if let Some(name) = &self.own_name {
+            let restore = format!("SET application_name = {}", literal(name));
+            if let Ok(Ok(_)) = timeout(RESTORE_TIMEOUT, run(&mut self.connection, &restore)).await {
+                return;
+            }
+        }
+        // After a cancellation, the signal could also hit the connection's next query.
+        self.connection.close_on_drop();
+    }
+}
