@@ -1,5 +1,12 @@
 //! The `job` commands, which list, show, cancel and retry background jobs.
 
+pub(crate) mod change;
+pub(crate) mod list;
+pub(crate) mod pause;
+mod queue;
+pub(crate) mod selection;
+pub(crate) mod summary;
+
 use std::time::Duration;
 
 use outpost_proto::{
@@ -17,6 +24,7 @@ use crate::{
     error::CliError,
     modify::resolve_author,
     output::Output,
+    status::printable,
     text::{dash, elapsed, table, time},
 };
 
@@ -142,4 +150,12 @@ pub(crate) fn triggered(job: &Job) -> String {
         text += &format!("it has not started yet: {}\n", job.error);
     }
     text
+}
+
+/// Returns an error that starts with `consequence` if any nodes or shards are missing from a result.
+fn require_complete(consequence: &str, problems: &[String]) -> Result<(), CliError> {
+    if problems.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::Failed(printable(&format!("{consequence}: {}", problems.join("; ")))))
 }

@@ -7,8 +7,8 @@ use super::{entities::refusal, parameters::QueryParameters};
 use crate::{
     admin::Admin,
     args::delivery::FilterArgs,
-    deliveries::{selection::DeliverySelection, summary::DeliverySummary},
     error::CliError,
+    jobs::{selection::DeliverySelection, summary::DeliverySummary},
     modify::resolve_author,
 };
 

@@ -10,9 +10,9 @@ use super::nodes;
 use crate::{
     admin::Admin,
     args::{common::DataOutput, status::StatusArgs},
-    deliveries::pause,
     describe,
     error::CliError,
+    jobs::pause,
     output::Output,
     text::{count, table, time},
 };

@@ -4,10 +4,10 @@
 
 mod cli;
 mod cluster;
-mod deliveries;
 mod dev;
 mod entities;
 mod fake;
+mod jobs;
 mod json;
 mod moving;
 mod services;

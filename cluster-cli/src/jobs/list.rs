@@ -20,7 +20,7 @@ use crate::{
     text::{dash, table, time},
 };
 
-pub(super) async fn run(args: &DeliveryListArgs, out: &mut Output) -> Result<(), CliError> {
+pub(crate) async fn run(args: &DeliveryListArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.list.node).await?;
     let selection = DeliverySelection::resolve(&admin, args.module.as_deref(), &args.filter).await?;
     let listed = selection.list(&admin, args.dead_letters, args.list.limit).await?;

@@ -45,7 +45,7 @@ struct EventSubscription {
     method: String,
 }
 
-pub(super) async fn run(args: &ListArgs, out: &mut Output) -> Result<(), CliError> {
+pub(crate) async fn run(args: &ListArgs, out: &mut Output) -> Result<(), CliError> {
     let summary = DeliverySummary::fetch(&Admin::connect(&args.node).await?).await?;
     match args.output {
         DataOutput::Json => out.print_json(&json!(summary)).await?,

@@ -17,7 +17,7 @@ use crate::{
     output::Output,
 };
 
-pub(super) async fn apply(args: &SelectionArgs, action: Action, out: &mut Output) -> Result<(), CliError> {
+pub(crate) async fn apply(args: &SelectionArgs, action: Action, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.change.node).await?;
     let selection = DeliverySelection::resolve(&admin, args.module.as_deref(), &args.filter).await?;
     let author = resolve_author(args.change.author.as_deref());
@@ -59,7 +59,7 @@ pub(super) async fn apply(args: &SelectionArgs, action: Action, out: &mut Output
     Err(CliError::Failed(message))
 }
 
-pub(super) async fn run_job(args: &RunArgs, out: &mut Output) -> Result<(), CliError> {
+pub(crate) async fn run_job(args: &RunArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.change.node).await?;
     let module = names::module(&admin.cluster().await?, &args.module)?.name.clone();
     let request =

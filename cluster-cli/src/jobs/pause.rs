@@ -15,7 +15,7 @@ use crate::{
     text::time,
 };
 
-pub(super) async fn run(args: &PauseArgs, paused: bool, out: &mut Output) -> Result<(), CliError> {
+pub(crate) async fn run(args: &PauseArgs, paused: bool, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.change.node).await?;
     let request = PauseMethodRequest {
         method: if args.all { ALL_DELIVERIES.to_owned() } else { args.method.clone().unwrap_or_default() },
