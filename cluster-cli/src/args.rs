@@ -5,7 +5,6 @@ pub(crate) mod cluster;
 pub(crate) mod common;
 pub(crate) mod context;
 pub(crate) mod dashboard;
-pub(crate) mod delivery;
 pub(crate) mod dev;
 pub(crate) mod entity;
 pub(crate) mod job;
@@ -21,10 +20,9 @@ pub(crate) mod token;
 use clap::{Parser, Subcommand};
 
 use self::{
-    call::CallArgs, cluster::ClusterCommand, context::ContextCommand, dashboard::DashboardArgs,
-    delivery::DeliveryCommand, dev::DevArgs, entity::EntityCommand, job::JobCommand, module::ModuleCommand,
-    moving::MoveArgs, new::NewArgs, node::NodeCommand, placement::PlacementCommand, secret::SecretCommand,
-    status::StatusArgs, token::TokenCommand,
+    call::CallArgs, cluster::ClusterCommand, context::ContextCommand, dashboard::DashboardArgs, dev::DevArgs,
+    entity::EntityCommand, job::JobCommand, module::ModuleCommand, moving::MoveArgs, new::NewArgs, node::NodeCommand,
+    placement::PlacementCommand, secret::SecretCommand, status::StatusArgs, token::TokenCommand,
 };
 use crate::exit;
 
@@ -89,12 +87,9 @@ pub(crate) enum Command {
     /// Plan, apply and roll back placement documents.
     #[command(subcommand, after_help = placement::EXAMPLES)]
     Placement(PlacementCommand),
-    /// List, inspect, cancel and retry background jobs.
+    /// List, retry, cancel and pause jobs, events, one-way calls and reminders.
     #[command(subcommand, after_help = job::EXAMPLES)]
     Job(JobCommand),
-    /// Manage the backlogs and dead letters of events, one-way calls, reminders and jobs.
-    #[command(subcommand, after_help = delivery::EXAMPLES)]
-    Delivery(DeliveryCommand),
     /// Inspect, query, delete, export and import the entities of a durable module.
     #[command(subcommand, after_help = entity::EXAMPLES)]
     Entity(EntityCommand),
@@ -166,9 +161,7 @@ mod tests {
 
     #[test]
     fn group_without_subcommand_prints_its_help() {
-        for group in
-            ["module", "node", "placement", "job", "delivery", "entity", "cluster", "secret", "token", "context"]
-        {
+        for group in ["module", "node", "placement", "job", "entity", "cluster", "secret", "token", "context"] {
             let error = Cli::try_parse_from(["outpost", group]).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand, "{group}");
             assert!(error.to_string().contains(&format!("Usage: outpost {group} <COMMAND>")), "{error}");
@@ -229,28 +222,32 @@ mod tests {
             ("outpost job list --state scheduled --method Mail/Send", true),
             ("outpost job list --state late", false),
             ("outpost job cancel", false),
-            ("outpost delivery list -o json", true),
-            ("outpost delivery list --dead-letters", true),
-            ("outpost delivery list --name Mail/OnSold --key mug", true),
-            ("outpost delivery list --key mug", false),
-            ("outpost delivery retry", false),
-            ("outpost delivery retry --key mug", false),
-            ("outpost delivery retry --name Mail/OnSold", true),
-            ("outpost delivery discard --all", false),
-            ("outpost delivery discard --name Mail/OnSold --pending", true),
-            ("outpost delivery pause", false),
-            ("outpost delivery list --kind job", false),
-            ("outpost delivery list cart --kind event", false),
-            ("outpost delivery list cart --kind call --key -1 --dead-letters --limit 5", true),
-            ("outpost delivery retry cart --node 127.0.0.1:1 -o json", true),
-            ("outpost delivery --key ada retry cart", false),
-            ("outpost delivery discard cart", false),
-            ("outpost delivery discard cart --all", true),
-            ("outpost delivery discard cart --all --key ada", false),
-            ("outpost delivery discard cart --all --pending", false),
-            ("outpost delivery discard cart --key ada --pending", false),
-            ("outpost delivery discard cart --name Mail/OnSold --pending", true),
-            ("outpost delivery run specials", false),
+            ("outpost job list --key mug", true),
+            ("outpost job list --kind event", false),
+            ("outpost job list --module cart --kind call --key -1 --state dead-letter --limit 5", true),
+            ("outpost job list --name nightly", false),
+            ("outpost job list --module cart --name nightly --method Mail/Send", false),
+            ("outpost job retry", false),
+            ("outpost job retry --key mug", false),
+            ("outpost job retry --method Mail/Send --pending", true),
+            ("outpost job retry --module cart --node 127.0.0.1:1 -o json", true),
+            ("outpost job retry mug --pending", false),
+            ("outpost job retry cart --key ada", false),
+            ("outpost job retry mug --method Mail/Send", false),
+            ("outpost job cancel mug --reason sent", true),
+            ("outpost job cancel mug --all", false),
+            ("outpost job cancel mug --pending", false),
+            ("outpost job cancel --all", false),
+            ("outpost job cancel --method Mail/Send --all", false),
+            ("outpost job cancel --method Mail/Send --pending", true),
+            ("outpost job cancel --module cart", false),
+            ("outpost job cancel --module cart --all", true),
+            ("outpost job cancel --module cart --all --key ada", false),
+            ("outpost job cancel --module cart --all --pending", false),
+            ("outpost job cancel --module cart --key ada --pending", false),
+            ("outpost job cancel --module cart --name expire --pending", true),
+            ("outpost job pause", false),
+            ("outpost job resume --all", true),
             ("outpost module adopt cart --from c7", true),
             ("outpost module adopt cart", false),
             ("outpost cluster adopt-store --node 127.0.0.1:1", true),

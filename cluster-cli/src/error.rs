@@ -132,6 +132,11 @@ impl CliError {
         }
     }
 
+    /// Returns `true` if the server responded with `code`.
+    pub(crate) fn has_code(&self, code: tonic::Code) -> bool {
+        matches!(self, Self::Server(error) | Self::Refused(error) if error.code() == code)
+    }
+
     pub(crate) fn exit_code(&self) -> u8 {
         // There is deliberately no wildcard arm, so that every new variant has to be assigned an exit code.
         match self {

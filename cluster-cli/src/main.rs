@@ -4,8 +4,7 @@
 //!             ┌─ inspect ────────▶ admin ─▶ admin API of any node      (outpost.admin.v1)
 //!             │    └─ traffic    computes call rates and diagnoses slow modules
 //!             ├─ dashboard ──────▶ admin    serves a web UI on this machine
-//!             ├─ jobs ───────────▶ admin    individual jobs
-//!             ├─ deliveries ─────▶ admin    backlogs and dead letters
+//!             ├─ jobs ───────────▶ admin    jobs, backlogs, pauses and dead letters
 //!             ├─ entities ───────▶ admin    paginated entity access
 //!             ├─ modify ─────────▶ admin    requests that modify the cluster
 //! args ──────▶┤    └─ wait       waits for the cluster to reach the requested state
@@ -49,7 +48,6 @@ mod compat;
 mod connect;
 mod context;
 mod dashboard;
-mod deliveries;
 mod describe;
 mod dev;
 mod entities;
@@ -144,7 +142,6 @@ async fn run(cli: Cli) -> Result<(), CliError> {
             PlacementCommand::Rollback(args) => modify::document::rollback(&args, out).await,
         },
         Command::Job(command) => jobs::run(&command, out).await,
-        Command::Delivery(command) => deliveries::run(&command, out).await,
         Command::Entity(command) => entities::run(&command, out).await,
         Command::Cluster(command) => match command {
             ClusterCommand::Log(args) => inspect::events::run(&args, out).await,

@@ -101,7 +101,7 @@ impl ResultText<'_> {
 }
 
 /// Returns the author to record for a change.
-fn author(args: &ChangeArgs) -> String {
+pub(crate) fn author(args: &ChangeArgs) -> String {
     resolve_author(args.author.as_deref())
 }
 

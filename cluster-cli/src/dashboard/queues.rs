@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{entities::refusal, parameters::QueryParameters};
 use crate::{
     admin::Admin,
-    args::delivery::FilterArgs,
+    args::job::FilterArgs,
     error::CliError,
     jobs::{selection::DeliverySelection, summary::DeliverySummary},
     modify::resolve_author,
@@ -50,6 +50,11 @@ async fn select(admin: &Admin, parameters: &QueryParameters) -> Result<DeliveryS
     let Some(method) = parameters.get("method") else {
         return Err(CliError::InvalidInput("missing parameter `method`".to_owned()));
     };
-    let filter = FilterArgs { kind: None, key: parameters.get("key"), name: Some(method) };
-    DeliverySelection::resolve(admin, parameters.get("module").as_deref(), &filter).await
+    let filter = FilterArgs {
+        method: Some(method),
+        module: parameters.get("module"),
+        key: parameters.get("key"),
+        ..FilterArgs::default()
+    };
+    DeliverySelection::resolve(admin, &filter).await
 }

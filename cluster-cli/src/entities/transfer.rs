@@ -77,8 +77,8 @@ async fn check_pending(entities: &EntityClient, args: &ExportArgs) -> Result<(),
         return Ok(());
     }
     Err(CliError::Failed(format!(
-        "{problem}; stop the module's clients, retry or discard its dead letters, and wait until `outpost delivery \
-         list` shows no pending calls, or pass --leave-pending"
+        "{problem}; stop the module's clients, retry or cancel its dead letters, and wait until `outpost job list` \
+         shows no pending calls, or pass --leave-pending"
     )))
 }
 

@@ -1,4 +1,4 @@
-//! The `delivery pause` and `delivery resume` commands.
+//! The `job pause` and `job resume` commands.
 
 use outpost_proto::{
     admin::v1::{PauseMethodRequest, PausedMethod},
@@ -8,20 +8,20 @@ use serde_json::json;
 
 use crate::{
     admin::Admin,
-    args::{common::DataOutput, delivery::PauseArgs},
+    args::{common::DataOutput, job::PauseArgs},
     error::CliError,
-    modify::resolve_author,
+    modify::author,
     output::Output,
     text::time,
 };
 
-pub(crate) async fn run(args: &PauseArgs, paused: bool, out: &mut Output) -> Result<(), CliError> {
+pub(super) async fn run(args: &PauseArgs, paused: bool, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.change.node).await?;
     let request = PauseMethodRequest {
         method: if args.all { ALL_DELIVERIES.to_owned() } else { args.method.clone().unwrap_or_default() },
         paused,
-        author: resolve_author(args.change.author.as_deref()),
-        reason: args.reason.clone(),
+        author: author(&args.change),
+        reason: args.reason.text.clone(),
     };
     let what = if paused { "the pause request" } else { "the resume request" };
     let response = admin.ask(what, admin.client().pause_method(request)).await.map_err(CliError::not_found_as_usage)?;
@@ -30,11 +30,11 @@ pub(crate) async fn run(args: &PauseArgs, paused: bool, out: &mut Output) -> Res
     }
     let method = response.method.trim_start_matches('/');
     let text = match (paused, response.changed) {
-        (true, _) if args.all => "paused all deliveries; run `outpost delivery resume --all` to continue".to_owned(),
-        (false, _) if args.all => "resumed all deliveries, except to methods that were paused by name".to_owned(),
-        (true, true) => format!("paused deliveries to {method}; run `outpost delivery resume {method}` to continue"),
+        (true, _) if args.all => "paused all jobs; run `outpost job resume --all` to continue".to_owned(),
+        (false, _) if args.all => "resumed all jobs, except those of methods that were paused by name".to_owned(),
+        (true, true) => format!("paused the jobs of {method}; run `outpost job resume {method}` to continue"),
         (true, false) => format!("{method} is already paused"),
-        (false, true) => format!("resumed deliveries to {method}"),
+        (false, true) => format!("resumed the jobs of {method}"),
         (false, false) => format!("{method} is not paused"),
     };
     out.print_untrusted(&text).await
@@ -46,9 +46,7 @@ pub(crate) fn describe(pause: &PausedMethod) -> String {
     let since = time(*since_ms);
     let reason = if reason.is_empty() { String::new() } else { format!(": {reason}") };
     if method == ALL_DELIVERIES {
-        return format!(
-            "all deliveries were paused by {author} at {since}{reason}; run `outpost delivery resume --all`"
-        );
+        return format!("all jobs were paused by {author} at {since}{reason}; run `outpost job resume --all`");
     }
     format!("{} was paused by {author} at {since}{reason}", method.trim_start_matches('/'))
 }

@@ -1,77 +1,77 @@
 //! Finds the modules that hold the deliveries selected by an operator, and sends requests to each of them.
 
-use outpost_proto::{
-    admin::v1::{
-        ChangeDeliveriesRequest, ChangeDeliveriesResponse, DeliveriesRequest, DeliveriesResponse, DeliveryFilter,
-        change_deliveries_request::Action,
-    },
-    delivery::DeliveryKind,
+use std::collections::BTreeSet;
+
+use futures_util::future::join_all;
+use outpost_proto::admin::v1::{
+    ChangeDeliveriesRequest, ChangeDeliveriesResponse, Cluster, DeliveriesRequest, DeliveriesResponse, DeliveryFilter,
+    change_deliveries_request::Action,
 };
+use tonic::Code;
 
 use super::summary::{DeliverySummary, unserved};
-use crate::{admin::Admin, args::delivery::FilterArgs, error::CliError, names};
+use crate::{admin::Admin, args::job::FilterArgs, error::CliError, names};
 
 /// A selection of deliveries, translated into admin API parameters.
+#[derive(Debug, Default)]
 pub(crate) struct DeliverySelection {
     /// The modules to query. Calls are held by their sender, so one method's calls can be spread over several modules.
-    modules: Vec<String>,
+    modules: BTreeSet<String>,
     filter: DeliveryFilter,
     /// Descriptions of the nodes and modules that could not be searched for senders.
     problems: Vec<String>,
-}
-
-/// Returns `true` if the name in `filter` is that of a method, rather than of a reminder or a cron job.
-fn names_method(filter: &DeliveryFilter) -> bool {
-    filter.name.contains('/') && (filter.kind.is_empty() || has_method(&filter.kind))
-}
-
-/// Returns `true` if deliveries of this kind are selected by their method.
-pub(super) fn has_method(kind: &str) -> bool {
-    kind == DeliveryKind::Call.as_str() || kind == DeliveryKind::Job.as_str()
+    /// Whether to leave out the modules that the operator has no permission for, as the node does when it lists jobs.
+    skips_denied: bool,
 }
 
 impl DeliverySelection {
-    /// Selects the deliveries of `module` that match `args`. Without a module, the whole cluster is searched.
-    pub(crate) async fn resolve(admin: &Admin, module: Option<&str>, args: &FilterArgs) -> Result<Self, CliError> {
-        let mut filter = DeliveryFilter {
+    /// Selects the deliveries that match `args`. Without a module, the whole cluster is searched.
+    pub(crate) async fn resolve(admin: &Admin, args: &FilterArgs) -> Result<Self, CliError> {
+        let Some(module) = &args.module else { return Self::in_cluster(&DeliverySummary::fetch(admin).await?, args) };
+        let mut selection = Self::empty(args);
+        selection.modules.insert(names::module(&admin.cluster().await?, module)?.name.clone());
+        if let Some(method) = &args.method {
+            selection.filter.name = names::method_path(&admin.describe().await?, method);
+        }
+        Ok(selection)
+    }
+
+    /// Selects the senders of the method in `args` or, if it has no method, the modules that have dead letters.
+    pub(super) fn in_cluster(summary: &DeliverySummary, args: &FilterArgs) -> Result<Self, CliError> {
+        let mut selection = Self { problems: summary.problems.clone(), ..Self::empty(args) };
+        let Some(method) = &args.method else {
+            let backlogs = summary.backlogs.iter().filter(|row| row.backlog.dead_letters > 0);
+            selection.modules.extend(backlogs.map(|row| row.module.clone()));
+            return Ok(selection);
+        };
+        if let Some(queue) = summary.queue(method)? {
+            selection.filter.name.clone_from(&queue.calls.method);
+            selection.modules.clone_from(&queue.senders);
+        }
+        Ok(selection)
+    }
+
+    fn empty(args: &FilterArgs) -> Self {
+        let filter = DeliveryFilter {
             kind: args.kind.clone().unwrap_or_default(),
             key: args.key.clone().unwrap_or_default(),
             name: args.name.clone().unwrap_or_default(),
         };
-        let Some(module) = module else { return Self::in_cluster(admin, filter).await };
-        // Module and shard names are lowercase.
-        if module.contains('/') && module.contains(char::is_uppercase) {
-            return Err(CliError::InvalidInput(format!(
-                "`{module}` is not a module; to select the calls to a method, use `--name {module}`"
-            )));
-        }
-        let module = names::module(&admin.cluster().await?, module)?.name.clone();
-        if names_method(&filter) {
-            filter.name = names::method_path(&admin.describe().await?, &filter.name);
-        }
-        Ok(Self { modules: vec![module], filter, problems: Vec::new() })
+        Self { filter, ..Self::default() }
     }
 
-    /// Selects the senders of the method in `filter` or, if it has no method, the modules that have dead letters.
-    async fn in_cluster(admin: &Admin, mut filter: DeliveryFilter) -> Result<Self, CliError> {
-        let is_method = names_method(&filter);
-        if !filter.name.is_empty() && !is_method {
-            return Err(CliError::InvalidInput(format!(
-                "a module is required to select the reminder or cron job `{}`; to select calls or jobs, use --name SERVICE/METHOD",
-                filter.name
-            )));
+    /// Adds the modules that can hold calls and reminders outside the jobs table.
+    pub(super) fn add_stateful_modules(&mut self, cluster: &Cluster) {
+        for module in &cluster.modules {
+            if matches!(module.state_class.as_str(), "durable" | "ephemeral") {
+                self.modules.insert(module.name.clone());
+            }
         }
-        let summary = DeliverySummary::fetch(admin).await?;
-        let mut modules = Vec::new();
-        if !is_method {
-            let backlogs = summary.backlogs.iter().filter(|row| row.backlog.dead_letters > 0);
-            modules.extend(backlogs.map(|row| row.module.clone()));
-            modules.dedup();
-        } else if let Some(queue) = summary.queue(&filter.name)? {
-            filter.name.clone_from(&queue.calls.method);
-            modules.extend(queue.senders.iter().cloned());
-        }
-        Ok(Self { modules, filter, problems: summary.problems })
+        self.skips_denied = true;
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.modules.is_empty()
     }
 
     /// Returns up to `limit` of the selected deliveries, starting with the oldest.
@@ -82,10 +82,12 @@ impl DeliverySelection {
         limit: u16,
     ) -> Result<DeliveriesResponse, CliError> {
         let mut listed = DeliveriesResponse { problems: self.problems.clone(), ..DeliveriesResponse::default() };
-        for module in &self.modules {
+        let requests = self.modules.iter().map(|module| async move {
             let filter = Some(self.filter.clone());
             let request = DeliveriesRequest { module: module.clone(), filter, only_dead_letters, limit: limit.into() };
-            let result = admin.get("the delivery list request", admin.client().deliveries(request)).await;
+            admin.get("the job list request", admin.client().deliveries(request)).await
+        });
+        for result in join_all(requests).await {
             let response = self.tolerate(result, &mut listed.problems)?;
             listed.deliveries.extend(response.deliveries);
             listed.total += response.total;
@@ -94,6 +96,9 @@ impl DeliverySelection {
         // The limit was applied to each module separately, so apply it again to the merged list.
         listed.deliveries.sort_by_key(|delivery| delivery.due_ms);
         listed.deliveries.truncate(limit.into());
+        // Each module's response names the same unreachable nodes.
+        listed.problems.sort();
+        listed.problems.dedup();
         Ok(listed)
     }
 
@@ -115,7 +120,7 @@ impl DeliverySelection {
                 author: author.to_owned(),
                 reason: reason.to_owned(),
             };
-            let result = admin.ask("the delivery update request", admin.client().change_deliveries(request)).await;
+            let result = admin.ask("the job update request", admin.client().change_deliveries(request)).await;
             let response = self.tolerate(result, &mut changed.problems)?;
             changed.count += response.count;
             changed.problems.extend(response.problems);
@@ -135,6 +140,7 @@ impl DeliverySelection {
     /// are still reported. This happens if an operator has permissions for only some of a method's senders.
     fn tolerate<T: Default>(&self, result: Result<T, CliError>, problems: &mut Vec<String>) -> Result<T, CliError> {
         match result {
+            Err(error) if self.skips_denied && error.has_code(Code::PermissionDenied) => Ok(T::default()),
             Err(CliError::Server(error)) if self.modules.len() > 1 => {
                 problems.push(error.to_string());
                 Ok(T::default())

@@ -8,14 +8,11 @@ use outpost_proto::{
     text::seconds,
 };
 use serde::Serialize;
-use serde_json::json;
 
-use super::{pause, queue::MethodQueue, require_complete};
+use super::{pause, queue::MethodQueue};
 use crate::{
     admin::Admin,
-    args::common::{DataOutput, ListArgs},
     error::CliError,
-    output::Output,
     text::{count, dash, table},
 };
 
@@ -24,7 +21,7 @@ use crate::{
 pub(crate) struct DeliverySummary {
     pub(crate) methods: Vec<MethodQueue>,
     pub(crate) backlogs: Vec<ModuleBacklog>,
-    subscribers: Vec<EventSubscription>,
+    pub(super) subscribers: Vec<EventSubscription>,
     /// Descriptions of the nodes and modules whose backlogs could not be determined.
     pub(crate) problems: Vec<String>,
 }
@@ -37,21 +34,12 @@ pub(crate) struct ModuleBacklog {
 }
 
 #[derive(Debug, Serialize)]
-struct EventSubscription {
+pub(super) struct EventSubscription {
     event: String,
     /// Name of the module that delivers the event.
     from: String,
     to: String,
     method: String,
-}
-
-pub(crate) async fn run(args: &ListArgs, out: &mut Output) -> Result<(), CliError> {
-    let summary = DeliverySummary::fetch(&Admin::connect(&args.node).await?).await?;
-    match args.output {
-        DataOutput::Json => out.print_json(&json!(summary)).await?,
-        DataOutput::Table => out.print_untrusted(&summary.text()).await?,
-    }
-    require_complete("the summary may be incomplete", &summary.problems)
 }
 
 impl DeliverySummary {
@@ -111,7 +99,17 @@ impl DeliverySummary {
         Ok(found.first().copied())
     }
 
-    fn text(&self) -> String {
+    /// Removes everything that doesn't concern the method `name`.
+    pub(super) fn keep_only(&mut self, name: &str) -> Result<(), CliError> {
+        let path = self.queue(name)?.map(|queue| queue.calls.method.clone()).unwrap_or_default();
+        self.methods.retain(|queue| queue.calls.method == path);
+        self.backlogs.retain(|row| row.backlog.methods.iter().any(|calls| calls.method == path));
+        self.subscribers.retain(|subscriber| subscriber.method == path);
+        Ok(())
+    }
+
+    /// Formats the backlogs by method, the other backlogs and the subscribers, leaving out empty tables.
+    pub(super) fn sections(&self) -> Vec<String> {
         let mut sections = Vec::new();
         if !self.methods.is_empty() {
             let mut text = table(MethodQueue::HEADERS, self.methods.iter().map(MethodQueue::row));
@@ -121,7 +119,7 @@ impl DeliverySummary {
                 }
                 if queue.calls.dead_letters > 0 {
                     let name = queue.name();
-                    text += &format!("{name} has dead letters; see `outpost delivery list --name {name}`\n");
+                    text += &format!("{name} has dead letters; see `outpost job list --method {name}`\n");
                 }
                 if queue.calls.interrupted > 0 {
                     let attempts = count(queue.calls.interrupted as usize, "interrupted attempt");
@@ -136,19 +134,15 @@ impl DeliverySummary {
             let mut text = table(headers, others.iter().map(|other| other.row()));
             let rows = others.iter().filter(|row| row.backlog.dead_letters > 0);
             for module in rows.map(|row| &row.module).collect::<BTreeSet<_>>() {
-                text += &format!("{module} has dead letters; see `outpost delivery list {module} --dead-letters`\n");
+                text += &format!("{module} has dead letters; see `outpost job list --module {module}`\n");
             }
             sections.push(text);
         }
-        if sections.is_empty() {
-            return "no subscribers, one-way calls, due reminders or jobs found\n".to_owned();
-        }
-        let mut text = sections.join("\n");
         if !self.subscribers.is_empty() {
-            text.push('\n');
-            text += &table(["EVENT", "FROM", "TO", "METHOD"], self.subscribers.iter().map(EventSubscription::row));
+            sections
+                .push(table(["EVENT", "FROM", "TO", "METHOD"], self.subscribers.iter().map(EventSubscription::row)));
         }
-        text
+        sections
     }
 }
 

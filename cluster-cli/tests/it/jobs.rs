@@ -1,8 +1,11 @@
-//! Tests for `outpost delivery` and for commands that check for pending calls.
+//! Tests for `outpost job` and for commands that check for pending calls.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use auctions::{
@@ -28,11 +31,11 @@ async fn start(is_down: Arc<AtomicBool>) -> Shop {
     cli
 }
 
-/// Sells a mug, waits for the event sent to `mail` to be dead-lettered, and returns the delivery summary.
+/// Sells a mug, waits for the event sent to `mail` to be dead-lettered, and returns the job list.
 async fn sell_mug(cli: &Shop) -> String {
     cli.run(&["call", "--internal", "Auction/Open", r#"{"id": "mug", "title": "A mug", "seconds": 2}"#]).await.ok();
     cli.run(&["call", "--internal", "Auction/Bid", r#"{"id": "mug", "bidder": "ada", "cents": 5}"#]).await.ok();
-    cli.until(&["delivery", "list"], "see `outpost delivery list --name auctions.v1.Mail/OnSold`").await
+    cli.until(&["job", "list"], "see `outpost job list --method auctions.v1.Mail/OnSold`").await
 }
 
 fn has_row(table: &str, cells: &[&str]) -> bool {
@@ -43,59 +46,70 @@ fn has_row(table: &str, cells: &[&str]) -> bool {
 async fn list_and_run_jobs_and_reminders() {
     let cli = start(Arc::default()).await;
     assert!(cli.run(&["module", "graph", "--window", "100ms"]).await.out.contains("mail (event Sold)"));
-    cli.until(&["delivery", "list", "specials", "--kind", "cron"], "nightly").await;
-    let summary = cli.until(&["delivery", "list"], "nightly").await;
+    cli.until(&["job", "list", "--module", "specials", "--kind", "cron"], "nightly").await;
+    let summary = cli.until(&["job", "list"], "nightly").await;
     assert!(has_row(&summary, &["specials", "cron", "nightly"]), "{summary}");
     assert!(has_row(&summary, &["auctions.v1.Mail/OnSold", "active", "0", "0", "0", "0"]), "{summary}");
     assert!(has_row(&summary, &["auctions.v1.Sold", "auctions", "mail", "auctions.v1.Mail/OnSold"]), "{summary}");
 
-    cli.run(&["delivery", "run", "specials", "nightly"]).await.ok();
-    cli.until(&["delivery", "list", "auctions"], "special-").await;
+    cli.run(&["job", "retry", "cron:specials:nightly"]).await.ok();
+    cli.until(&["job", "list", "--module", "auctions"], "special-").await;
     assert!(cli.until(&["job", "get", "cron:specials:nightly"], "node-1").await.contains("Schedule: 0 3 * * *"));
-    let listed = cli.run(&["delivery", "list", "auctions", "-o", "json"]).await.ok().parse::<Value>().unwrap();
+    let all = cli.run(&["job", "list"]).await.ok();
+    assert!(has_row(&all, &["-", "reminder"]) && has_row(&all, &["cron:specials:nightly", "cron"]), "{all}");
+    assert!(cli.run(&["job", "retry", "cron:specials:weekly"]).await.failed(2).contains("nightly"));
+    let listed = cli.run(&["job", "list", "--module", "auctions", "-o", "json"]).await.ok().parse::<Value>().unwrap();
     assert_eq!(listed["deliveries"][0]["kind"], "reminder", "{listed}");
     assert!(listed["deliveries"][0]["key"].as_str().unwrap().starts_with("special-"), "{listed}");
-    assert!(
-        cli.run(&["delivery", "list", "auctions", "--dead-letters"])
-            .await
-            .ok()
-            .starts_with("no dead letters found for auctions")
+    assert_eq!(
+        cli.run(&["job", "list", "--module", "auctions", "--state=dead-letter"]).await.ok(),
+        "no matching jobs found\n"
     );
 }
 
 #[tokio::test]
-async fn dead_letter_is_listed_and_discarded() {
+async fn dead_letter_is_listed_and_cancelled() {
     let cli = start(Arc::new(AtomicBool::new(true))).await;
     let summary = sell_mug(&cli).await;
     assert!(
         has_row(&summary, &["auctions.v1.Mail/OnSold", "active", "0", "0", "0", "1", "-", "Unavailable:"]),
         "{summary}"
     );
-    let listed = cli.run(&["delivery", "list", "auctions", "--dead-letters"]).await.ok();
-    assert!(listed.contains("auctions.v1.Mail/OnSold") && listed.contains("1 (dead letter)"), "{listed}");
+    let listed = cli.run(&["job", "list", "--module", "auctions", "--state=dead-letter"]).await.ok();
+    assert!(has_row(&listed, &["-", "call", "auctions.v1.Mail/OnSold", "dead-letter"]), "{listed}");
 
-    let error = cli.run(&["delivery", "discard", "auctions", "--key", "cup"]).await.failed(1);
-    assert!(error.contains("no matching dead letters found for `auctions`"), "{error}");
-    let discard = ["delivery", "discard", "auctions", "--key", "mug", "--name", "Mail/OnSold", "--reason", "by hand"];
-    assert_eq!(cli.run(&discard).await.ok(), "discarded 1 delivery\n");
+    // The event is in its sender's outbox rather than in the jobs table, but every filter finds it.
+    let row = ["-", "call", "auctions.v1.Mail/OnSold", "dead-letter"];
+    for filter in ["--limit=1", "--state=dead-letter", "--method=Mail/OnSold", "--kind=call", "--key=mug"] {
+        let listed = cli.run(&["job", "list", filter]).await.ok();
+        assert!(has_row(&listed, &row), "{filter}: {listed}");
+    }
+    for filter in ["--state=scheduled", "--state=running", "--method=Billing/OnSold", "--kind=job", "--key=cup"] {
+        let listed = cli.run(&["job", "list", filter]).await.ok();
+        assert!(!listed.contains("Mail/OnSold"), "{filter}: {listed}");
+    }
+
+    let error = cli.run(&["job", "cancel", "--module", "auctions", "--key", "cup"]).await.failed(1);
+    assert!(error.contains("no matching dead letters found"), "{error}");
+    let cancel =
+        ["job", "cancel", "--module", "auctions", "--key", "mug", "--method", "Mail/OnSold", "--reason", "by hand"];
+    assert_eq!(cli.run(&cancel).await.ok(), "cancelled 1 job\n");
     let audit = cli.run(&["cluster", "audit"]).await.ok();
     assert!(audit.contains("deliveries-discarded") && audit.contains("by hand"), "{audit}");
-    assert!(
-        cli.run(&["delivery", "list", "auctions", "--dead-letters"])
-            .await
-            .ok()
-            .starts_with("no dead letters found for auctions")
+    assert_eq!(
+        cli.run(&["job", "list", "--module", "auctions", "--state=dead-letter"]).await.ok(),
+        "no matching jobs found\n"
     );
-    cli.run(&["delivery", "retry", "auctions"]).await.failed(1);
+    cli.run(&["job", "retry", "--module", "auctions"]).await.failed(1);
 }
 
 #[tokio::test]
 async fn paused_method_receives_its_events_once_it_is_resumed() {
     let cli = start(Arc::default()).await;
-    let error = cli.run(&["delivery", "pause", "Mail/OnSlod"]).await.failed(2);
+    let error = cli.run(&["job", "pause", "Mail/OnSlod"]).await.failed(2);
     assert!(error.contains("did you mean `auctions.v1.Mail/OnSold`"), "{error}");
-    let pause = ["delivery", "pause", "Mail/OnSold", "--author", "ada", "--reason", "outage"];
-    assert!(cli.run(&pause).await.ok().starts_with("paused deliveries to auctions.v1.Mail/OnSold"));
+    let pause = ["job", "pause", "Mail/OnSold", "--author", "ada", "--reason", "outage"];
+    assert!(cli.run(&pause).await.ok().starts_with("paused the jobs of auctions.v1.Mail/OnSold"));
     assert_eq!(cli.run(&pause).await.ok(), "auctions.v1.Mail/OnSold is already paused\n");
     let status = cli.run(&["status", "--check"]).await.ok();
     assert!(status.contains("auctions.v1.Mail/OnSold was paused by ada") && status.contains(": outage"), "{status}");
@@ -108,28 +122,28 @@ async fn paused_method_receives_its_events_once_it_is_resumed() {
     assert_eq!(queue["paused"]["reason"], "outage", "{queue}");
     assert_eq!(queue["delivered"], 0, "{queue}");
     assert_eq!(queue["error"], "", "a pause is not an error");
-    let summary = cli.run(&["delivery", "list"]).await.ok();
+    let summary = cli.run(&["job", "list"]).await.ok();
     assert!(has_row(&summary, &["auctions.v1.Mail/OnSold", "paused"]), "{summary}");
 
-    let resume = ["delivery", "resume", "auctions.v1.Mail/OnSold"];
-    assert_eq!(cli.run(&resume).await.ok(), "resumed deliveries to auctions.v1.Mail/OnSold\n");
+    let resume = ["job", "resume", "auctions.v1.Mail/OnSold"];
+    assert_eq!(cli.run(&resume).await.ok(), "resumed the jobs of auctions.v1.Mail/OnSold\n");
     assert_eq!(cli.run(&resume).await.ok(), "auctions.v1.Mail/OnSold is not paused\n");
     wait_for_queue(&cli, "/auctions.v1.Mail/OnSold", "delivered", 1).await;
     let audit = cli.run(&["cluster", "audit"]).await.ok();
     assert_eq!([audit.matches("deliveries-paused").count(), audit.matches("deliveries-resumed").count()], [1, 1]);
 
-    cli.run(&["delivery", "pause", "--all", "--author", "ada"]).await.ok();
-    cli.until(&["status"], "all deliveries were paused by ada").await;
-    let summary = cli.run(&["delivery", "list"]).await.ok();
+    cli.run(&["job", "pause", "--all", "--author", "ada"]).await.ok();
+    cli.until(&["status"], "all jobs were paused by ada").await;
+    let summary = cli.run(&["job", "list"]).await.ok();
     assert!(has_row(&summary, &["auctions.v1.Mail/OnSold", "paused"]), "{summary}");
-    assert!(cli.run(&["delivery", "resume", "--all"]).await.ok().starts_with("resumed all deliveries"));
+    assert!(cli.run(&["job", "resume", "--all"]).await.ok().starts_with("resumed all jobs"));
 }
 
 /// Waits until `field` has the expected value in the summary of a method, and returns that summary.
 async fn wait_for_queue(cli: &Shop, method: &str, field: &str, expected: u64) -> Value {
     let end = tokio::time::Instant::now() + crate::tool::TIMEOUT;
     loop {
-        let summary: Value = cli.run(&["delivery", "list", "-o", "json"]).await.ok().parse().unwrap();
+        let summary: Value = cli.run(&["job", "list", "-o", "json"]).await.ok().parse().unwrap();
         let mut queues = summary["methods"].as_array().unwrap().iter();
         if let Some(queue) = queues.find(|queue| queue["method"] == method && queue[field] == expected) {
             return queue.clone();
@@ -145,37 +159,63 @@ async fn pause_survives_a_restart_and_the_removal_of_its_method() {
     let sources = ConfigSources::on_free_ports().set("store.url", &store);
     let cli = Shop { node: auctions::app().start(&sources).await.unwrap() };
     cli.run(&["status", "--check", "--wait", "1m"]).await.ok();
-    cli.run(&["delivery", "pause", "Mail/OnSold"]).await.ok();
+    cli.run(&["job", "pause", "Mail/OnSold"]).await.ok();
     cli.node.stop().await;
 
     let idle = Module::worker("idle", async || Ok::<_, BoxError>(()));
     let cli = Shop { node: App::new("auctions", "2.0.0").add(idle).start(&sources).await.unwrap() };
     cli.until(&["status"], "1 paused method").await;
-    assert_eq!(
-        cli.run(&["delivery", "resume", "Mail/OnSold"]).await.ok(),
-        "resumed deliveries to auctions.v1.Mail/OnSold\n"
-    );
-    cli.run(&["delivery", "pause", "Mail/OnSold"]).await.failed(2);
+    assert_eq!(cli.run(&["job", "resume", "Mail/OnSold"]).await.ok(), "resumed the jobs of auctions.v1.Mail/OnSold\n");
+    cli.run(&["job", "pause", "Mail/OnSold"]).await.failed(2);
 }
 
-#[tokio::test]
-async fn pausing_requires_permission_for_the_receiving_module() {
-    let dir = tempfile::tempdir().unwrap();
+/// Starts the auction site with one operator, who has `permissions`. Returns the path of that operator's token.
+async fn start_with_operator(dir: &Path, permissions: &str) -> (Shop, String) {
     let token = Token::new([1; 32]);
-    let operators = dir.path().join("operators.toml");
-    let entry = format!("[ci]\nscope = 'admin'\nmodules = ['mail']\ntoken_sha256 = ['{}']", token.hash());
-    std::fs::write(&operators, entry).unwrap();
-    let token_file = dir.path().join("token");
+    let operators = dir.join("operators.toml");
+    std::fs::write(&operators, format!("[ci]\n{permissions}\ntoken_sha256 = ['{}']", token.hash())).unwrap();
+    let token_file = dir.join("token").to_str().unwrap().to_owned();
     std::fs::write(&token_file, token.secret()).unwrap();
     let sources = ConfigSources::on_free_ports().set("store.url", "sqlite::memory:");
     let sources = sources.set("admin.operators", operators.to_str().unwrap());
     let cli = Shop { node: auctions::app().start(&sources).await.unwrap() };
-    let token_file = token_file.to_str().unwrap();
-    cli.run(&["status", "--check", "--wait", "1m", "--token-file", token_file]).await.ok();
+    cli.run(&["status", "--check", "--wait", "1m", "--token-file", &token_file]).await.ok();
+    (cli, token_file)
+}
 
-    cli.run(&["delivery", "pause", "Mail/OnSold", "--token-file", token_file]).await.ok();
+#[tokio::test]
+async fn read_scope_shows_only_the_backlogs() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cli, token_file) = start_with_operator(dir.path(), "scope = 'read'").await;
+    let listed = cli.run(&["job", "list", "--token-file", &token_file]).await;
+    assert!(listed.code == Some(0) && listed.err.starts_with("warning: only backlogs are shown"), "{listed:?}");
+    assert!(has_row(&listed.out, &["auctions.v1.Mail/OnSold", "active"]), "{listed:?}");
+    let error = cli.run(&["job", "list", "--state=dead-letter", "--token-file", &token_file]).await.failed(1);
+    assert!(error.contains("PERMISSION_DENIED"), "{error}");
+}
+
+#[tokio::test]
+async fn operate_scope_can_run_a_cron_job_but_not_cancel_it() {
+    const ID: &str = "cron:specials:nightly";
+    let dir = tempfile::tempdir().unwrap();
+    let (cli, token_file) = start_with_operator(dir.path(), "scope = 'operate'").await;
+    cli.until(&["job", "list", "--token-file", &token_file], ID).await;
+    assert!(cli.run(&["job", "retry", ID, "--token-file", &token_file]).await.ok().contains("triggered"));
+    let error = cli.run(&["job", "cancel", ID, "--token-file", &token_file]).await.failed(1);
+    assert!(error.contains("PERMISSION_DENIED"), "{error}");
+}
+
+#[tokio::test]
+async fn operator_only_lists_and_pauses_their_own_modules() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cli, token_file) = start_with_operator(dir.path(), "scope = 'admin'\nmodules = ['mail']").await;
+    let token_file = token_file.as_str();
+    let listed = cli.run(&["job", "list", "--token-file", token_file]).await.ok();
+    assert!(listed.ends_with("no matching jobs found\n"), "{listed}");
+
+    cli.run(&["job", "pause", "Mail/OnSold", "--token-file", token_file]).await.ok();
     for others in ["Billing/OnSold", "--all"] {
-        let error = cli.run(&["delivery", "pause", others, "--token-file", token_file]).await.failed(1);
+        let error = cli.run(&["job", "pause", others, "--token-file", token_file]).await.failed(1);
         assert!(error.contains("PERMISSION_DENIED"), "{error}");
     }
 }
@@ -236,35 +276,38 @@ async fn single_jobs_are_listed_shown_retried_and_cancelled() {
 }
 
 #[tokio::test]
-async fn discarding_pending_deliveries_cancels_the_healthy_jobs_of_a_method() {
+async fn cancel_with_pending_includes_the_healthy_jobs_of_a_method() {
     let cli = start_with_dead_jobs().await;
-    cli.run(&["delivery", "pause", "Auction/Bid"]).await.ok();
+    cli.run(&["job", "pause", "Auction/Bid"]).await.ok();
     cli.run(&["job", "retry", "mug"]).await.ok();
     cli.until(&["job", "get", "mug"], "is paused").await;
-    let discarded = cli.run(&["delivery", "discard", "--name", "Auction/Bid", "--pending"]).await.ok();
-    assert!(discarded.starts_with("discarded 2 deliveries"), "{discarded}");
+    let cancelled = cli.run(&["job", "cancel", "--method", "Auction/Bid", "--pending"]).await.ok();
+    assert!(cancelled.starts_with("cancelled 2 jobs"), "{cancelled}");
     cli.until(&["job", "get", "mug"], "cancelled").await;
 }
 
 #[tokio::test]
-async fn jobs_are_listed_retried_and_discarded_by_method() {
+async fn jobs_are_listed_retried_and_cancelled_by_method() {
     let cli = start_with_dead_jobs().await;
-    for filter in ["--name=Auction/Bid", "--dead-letters"] {
-        let listed = cli.run(&["delivery", "list", filter]).await.ok();
-        assert_eq!(listed.matches("the auction is not open").count(), 2, "{listed}");
-        assert!(listed.contains("`outpost delivery retry --name auctions.v1.Auction/Bid`"), "{listed}");
+    for filter in ["--method=Auction/Bid", "--state=dead-letter", "--module=auctions", "--kind=job", "--limit=10"] {
+        let listed = cli.run(&["job", "list", filter]).await.ok();
+        assert_eq!(listed.matches("Auction/Bid  dead-letter").count(), 2, "each job has one row: {listed}");
+        assert!(listed.contains("`outpost job retry --method auctions.v1.Auction/Bid`"), "{listed}");
     }
-    assert!(cli.run(&["delivery", "retry", "--name", "Auction/Open"]).await.failed(1).contains("add --pending"));
-    assert!(cli.run(&["delivery", "retry", "Auction/Bid"]).await.failed(2).contains("use `--name Auction/Bid`"));
-    cli.run(&["delivery", "retry", "--name", "nightly"]).await.failed(2);
+    let listed: Value =
+        cli.run(&["job", "list", "--kind", "job", "--limit", "2", "-o", "json"]).await.ok().parse().unwrap();
+    assert!(listed["jobs"][1].is_object() && listed["deliveries"][0].is_null(), "{listed}");
+    assert!(cli.run(&["job", "retry", "--method", "Auction/Open"]).await.failed(1).contains("add --pending"));
+    assert!(cli.run(&["job", "retry", "Auction/Bid"]).await.failed(2).contains("use --method"));
+    cli.run(&["job", "retry", "--name", "nightly"]).await.failed(2);
 
     cli.run(&["call", "--internal", "Auction/Open", r#"{"id": "mug", "title": "A mug", "seconds": 600}"#]).await.ok();
-    assert_eq!(cli.run(&["delivery", "retry", "--name", "Auction/Bid"]).await.ok(), "retrying 2 deliveries\n");
+    assert_eq!(cli.run(&["job", "retry", "--method", "Auction/Bid"]).await.ok(), "retrying 2 jobs\n");
     cli.until(&["call", "Auction/Get", r#"{"id": "mug"}"#], "ada").await;
     wait_for_queue(&cli, BID, "pending", 1).await;
     wait_for_queue(&cli, BID, "dead_letters", 1).await;
-    assert_eq!(cli.run(&["delivery", "discard", "--name", "Auction/Bid"]).await.ok(), "discarded 1 delivery\n");
-    assert_eq!(cli.run(&["delivery", "list", "--dead-letters"]).await.ok(), "no dead letters found\n");
+    assert_eq!(cli.run(&["job", "cancel", "--method", "Auction/Bid"]).await.ok(), "cancelled 1 job\n");
+    assert_eq!(cli.run(&["job", "list", "--state=dead-letter"]).await.ok(), "no matching jobs found\n");
 }
 
 #[tokio::test]
@@ -285,7 +328,7 @@ async fn export_fails_until_the_pending_call_is_delivered() {
     );
 
     is_down.store(false, Ordering::SeqCst);
-    assert_eq!(cli.run(&["delivery", "retry", "auctions", "--pending"]).await.ok(), "retrying 1 delivery\n");
+    assert_eq!(cli.run(&["job", "retry", "--module", "auctions", "--pending"]).await.ok(), "retrying 1 job\n");
     let exported = async { while cli.run(&export).await.code != Some(0) {} };
     tokio::time::timeout(crate::tool::TIMEOUT, exported).await.unwrap();
     assert!(path.exists());
@@ -308,8 +351,8 @@ async fn retry_fails_if_node_or_shard_is_unreachable() {
         cart.state_class = "durable".to_owned();
         cart.state = "degraded".to_owned();
     });
-    let output = fake.run(&["delivery", "retry", "cart"]).await;
-    assert_eq!(output.out, "retrying 2 deliveries\n");
+    let output = fake.run(&["job", "retry", "--module", "cart"]).await;
+    assert_eq!(output.out, "retrying 2 jobs\n");
     let error = output.failed(1);
     assert!(error.contains("node-3: node is down") && error.contains("module cart is degraded"), "{error}");
 }

@@ -12,7 +12,7 @@ const name = (method) => (method === "*" ? "all methods" : method.replace(/^\//,
 const button = (text, target, onclick) => h("button", { onclick, "aria-label": `${text} ${target}` }, text);
 
 function describe(action, method, { count: changed, problems }) {
-  if (action === "pause" || action === "resume") return `${action === "pause" ? "Paused" : "Resumed"} deliveries to ${name(method)}.`;
+  if (action === "pause" || action === "resume") return `${action === "pause" ? "Paused" : "Resumed"} the jobs of ${name(method)}.`;
   const text = `${action === "retry" ? "Retrying" : "Discarded"} ${count(changed, "dead letter")} for ${name(method)}.`;
   if (problems.length > 0) throw new Error(`${text} Some calls may not have been updated: ${problems.join("; ")}`);
   return text;
@@ -99,7 +99,7 @@ export function queuesPage(data, matches, view) {
   const { text, isError } = outcome.signal === view.signal ? outcome : {};
   const methods = data.methods.filter((it) => matches(it.method));
   const pauses = methods.filter((it) => it.paused).map(({ method, paused }) => {
-    return quiet(`${method === "*" ? "All deliveries were" : `${name(method)} was`} paused by ${paused.author} at `, time(paused.since_ms), paused.reason && `: ${paused.reason}`);
+    return quiet(`${method === "*" ? "All jobs were" : `${name(method)} was`} paused by ${paused.author} at `, time(paused.since_ms), paused.reason && `: ${paused.reason}`);
   });
   return [
     h("h1", {}, "Queues"),
