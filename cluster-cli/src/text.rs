@@ -5,6 +5,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use outpost_proto::admin::v1::ClusterModule;
 pub(crate) use outpost_proto::text::table;
 
 /// Joins `items` with commas. An empty list is shown as `-`, so that table cells are never blank.
@@ -47,6 +48,16 @@ pub(crate) fn elapsed(elapsed: Duration) -> String {
 /// Formats a size in binary units, such as `512 B` or `12.3 MiB`.
 pub(crate) fn bytes(bytes: u64) -> String {
     bytesize::ByteSize(bytes).display().iec().to_string()
+}
+
+/// Returns `true` if a module is durable or sharded. Epochs and shards mean nothing to the operator of any other module.
+pub(crate) fn is_durable_or_sharded(module: &ClusterModule) -> bool {
+    module.state_class == "durable" || matches!(module.kind.as_str(), "sharded" | "shard")
+}
+
+/// Formats the suffix ` (epoch 3)`, which is empty unless the module is durable or sharded.
+pub(crate) fn epoch_suffix(module: &ClusterModule) -> String {
+    if is_durable_or_sharded(module) { format!(" (epoch {})", module.epoch) } else { String::new() }
 }
 
 /// An ANSI foreground color. The discriminant is the SGR code.

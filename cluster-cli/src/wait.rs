@@ -133,8 +133,8 @@ impl WaitSpec {
             WaitGoal::Drained { node } => Some(remaining(cluster, node).details(node)),
             WaitGoal::Moved { module, .. } => {
                 let movement = self.movement(cluster).filter(|movement| !movement.waits_for.is_empty())?;
-                let epoch = cluster.module(module)?.epoch;
-                Some(printable(&format!("{}; waiting for {}", phase(movement, epoch), movement.waits_for)))
+                let module = cluster.module(module)?;
+                Some(printable(&format!("{}; waiting for {}", phase(movement, module), movement.waits_for)))
             }
             _ => None,
         }

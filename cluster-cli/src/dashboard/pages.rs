@@ -8,7 +8,7 @@ use outpost_proto::admin::v1::{Cluster, ClusterModule, DescribeResponse, Explain
 use serde_json::{Value, json};
 
 use crate::{
-    text::time,
+    text::{is_durable_or_sharded, time},
     traffic::{
         diagnosis::{explain, profiles},
         rates::TrafficRates,
@@ -123,6 +123,7 @@ pub(super) fn module(snapshot @ ClusterSnapshot { rates, .. }: &ClusterSnapshot,
     json!({
         "head": snapshot.head(),
         "module": {"name": name, "kind": module.kind, "state": module.state, "class": module.state_class, "epoch": module.epoch,
+            "shows_epoch": is_durable_or_sharded(module),
             "hosts": hosts(module), "problems": problems(module), "loss": loss(module), "active_move": module.active_move},
         "explanation": profile.as_ref().map(|profile| explain(name, profile, rates)),
         "profile": profile,

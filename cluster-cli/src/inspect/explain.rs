@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::{
     events,
-    modules::{kind, pin, state},
+    modules::{epoch, kind, pin, state},
     moves,
 };
 use crate::{
@@ -40,8 +40,7 @@ fn text(explained: &ExplainResponse) -> String {
     } else {
         format!(" on {}", host_names(&module))
     };
-    let mut text =
-        format!("{} is {}{hosts} ({}, epoch {})\n", module.name, state(&module), kind(&module), module.epoch);
+    let mut text = format!("{} is {}{hosts} ({}{})\n", module.name, state(&module), kind(&module), epoch(&module));
     let mut section = |title: &str, lines: Vec<String>| {
         if !lines.is_empty() {
             text += &format!("\n{title}:\n");
@@ -49,7 +48,7 @@ fn text(explained: &ExplainResponse) -> String {
         }
     };
     let movement = module.active_move.iter().flat_map(|movement| {
-        let line = moves::line(movement, module.epoch);
+        let line = moves::line(movement, &module);
         std::iter::once(line).chain(moves::waits_for(movement))
     });
     section("move", movement.collect());
@@ -103,10 +102,7 @@ mod tests {
             events: vec![event],
         };
         let rendered = text(&explained);
-        assert!(
-            rendered.starts_with("cart is serving on node-1 (exclusive, epoch 2)\n\nrules:\n  kind = "),
-            "{rendered}"
-        );
+        assert!(rendered.starts_with("cart is serving on node-1 (exclusive)\n\nrules:\n  kind = "), "{rendered}");
         assert!(rendered.contains("   node-2  ineligible  cordoned\n"), "{rendered}");
         assert!(rendered.contains("\nrecent events:\n  1970-01-01T00:00:00Z"), "{rendered}");
     }

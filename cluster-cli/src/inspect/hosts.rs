@@ -8,7 +8,7 @@ use outpost_proto::{
 };
 use serde_json::json;
 
-use super::modules::{kind, pin, state};
+use super::modules::{epoch, kind, pin, state};
 use crate::{
     admin::Admin,
     args::{common::DataOutput, module::HostsArgs},
@@ -81,7 +81,7 @@ fn detailed(cluster: &Cluster, module: &ClusterModule) -> String {
         }
     };
     let pin = pin(module).map(|pin| format!("{pin}\n")).unwrap_or_default();
-    format!("{} is {}, {}, epoch {}\n{pin}\n{hosts}", module.name, kind(module), state(module), module.epoch)
+    format!("{} is {}, {}{}\n{pin}\n{hosts}", module.name, kind(module), state(module), epoch(module))
 }
 
 #[cfg(test)]
@@ -111,7 +111,7 @@ mod tests {
         };
         assert_eq!(names_only(&leaving), "");
         let rendered = detailed(&Cluster { nodes: vec![node], ..Cluster::default() }, &module);
-        assert!(rendered.starts_with("cart is exclusive, fixed, serving, epoch 3\n\n NODE"), "{rendered}");
+        assert!(rendered.starts_with("cart is exclusive, fixed, serving\n\n NODE"), "{rendered}");
         assert!(rendered.contains(" node-2  serving  127.0.0.1:7010  -\n"), "{rendered}");
     }
 }

@@ -13,7 +13,7 @@ use crate::{
     describe,
     error::CliError,
     output::Output,
-    text::{dash, table, time},
+    text::{dash, is_durable_or_sharded, table, time},
 };
 
 pub(crate) async fn run(args: &ModuleListArgs, out: &mut Output) -> Result<(), CliError> {
@@ -47,13 +47,18 @@ fn text(modules: &[ClusterModule]) -> String {
             module.name.clone(),
             kind(module),
             state(module),
-            module.epoch.to_string(),
+            if is_durable_or_sharded(module) { module.epoch.to_string() } else { dash("") },
             hosts(module),
             dash(&module.services.join("\n")),
             dash(&remarks(module).join("\n")),
         ]
     });
-    table(["MODULE", "KIND", "STATE", "EPOCH", "HOSTS", "SERVICES", "PROBLEMS"], rows)
+    if modules.iter().any(is_durable_or_sharded) {
+        return table(["MODULE", "KIND", "STATE", "EPOCH", "HOSTS", "SERVICES", "PROBLEMS"], rows);
+    }
+    let rows =
+        rows.map(|[name, kind, state, _, hosts, services, problems]| [name, kind, state, hosts, services, problems]);
+    table(["MODULE", "KIND", "STATE", "HOSTS", "SERVICES", "PROBLEMS"], rows)
 }
 
 /// Formats a module's kind, such as `exclusive, ephemeral` or `replicated 3`.
@@ -70,6 +75,11 @@ pub(super) fn kind(module: &ClusterModule) -> String {
         class => format!(", {class}"),
     };
     format!("{}{count}{class}", module.kind)
+}
+
+/// Formats the last item of a description, such as `, epoch 3`. It is empty unless the module is durable or sharded.
+pub(super) fn epoch(module: &ClusterModule) -> String {
+    if is_durable_or_sharded(module) { format!(", epoch {}", module.epoch) } else { String::new() }
 }
 
 pub(super) fn state(module: &ClusterModule) -> String {
@@ -134,7 +144,7 @@ mod tests {
         };
         assert_eq!(
             text(std::slice::from_ref(&cart)).lines().nth(1),
-            Some(" cart    replicated 2  degraded  7      node-1, node-2 (failed)  shop.v1.Cart  node-2: no database")
+            Some(" cart    replicated 2  degraded  node-1, node-2 (failed)  shop.v1.Cart  node-2: no database")
         );
         let pin = ModulePin { node: "node-2".to_owned(), reason: "disk".to_owned(), expires_ms: 1_700_000_000_000 };
         let pinned = ClusterModule { pin: Some(pin), moving_to: "node-2".to_owned(), ..cart };

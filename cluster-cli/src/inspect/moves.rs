@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal as _};
 
 use futures_util::StreamExt as _;
-use outpost_proto::admin::v1::{Cluster, MoveStatus};
+use outpost_proto::admin::v1::{Cluster, ClusterModule, MoveStatus};
 use serde_json::{Value, json};
 
 use crate::{
@@ -106,10 +106,10 @@ fn since(movement: &MoveStatus) -> String {
 
 /// Formats a move as a single line, such as `101 from node-1 to node-2, started 2026-01-01T00:00:00Z (by ada@desk):
 /// copying 12.3 MiB`.
-pub(crate) fn line(movement: &MoveStatus, epoch: u64) -> String {
+pub(crate) fn line(movement: &MoveStatus, module: &ClusterModule) -> String {
     let since = if movement.started_ms == 0 { String::new() } else { format!(", started {}", since(movement)) };
     let author = if movement.author.is_empty() { String::new() } else { format!(" (by {})", movement.author) };
-    format!("{} from {} to {}{since}{author}: {}", movement.id, movement.from, movement.to, phase(movement, epoch))
+    format!("{} from {} to {}{since}{author}: {}", movement.id, movement.from, movement.to, phase(movement, module))
 }
 
 /// Describes what a move is blocked on, such as `waiting for 2 calls to finish on node-1; callers blocked since
@@ -124,8 +124,6 @@ pub(crate) fn waits_for(movement: &MoveStatus) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use outpost_proto::admin::v1::ClusterModule;
-
     use super::*;
 
     #[test]
@@ -178,9 +176,10 @@ mod tests {
         assert_eq!(json(&cluster)[0]["module"], "cart");
         assert_eq!(json(&Cluster::default()).to_string(), "[]");
         assert_eq!(
-            line(&movement, 2),
+            line(&movement, &cluster.modules[0]),
             "101 from node-1 to node-2, started 2023-11-14T22:13:20Z (by ada@desk): copying 1.5 KiB"
         );
-        assert_eq!(line(&decided, 3), "90 from node-3 to node-1: activating on node-1 (epoch 3)");
+        let durable = ClusterModule { state_class: "durable".to_owned(), epoch: 3, ..ClusterModule::default() };
+        assert_eq!(line(&decided, &durable), "90 from node-3 to node-1: activating on node-1 (epoch 3)");
     }
 }

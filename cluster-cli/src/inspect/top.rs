@@ -12,7 +12,7 @@ use crate::{
     names,
     output::Output,
     screen::ProgressDisplay,
-    text::{bytes, count, no_response, table},
+    text::{bytes, count, is_durable_or_sharded, no_response, table},
 };
 
 /// Width in characters of a bar that represents 100% of the calls.
@@ -20,7 +20,7 @@ const BAR_WIDTH: u64 = 20;
 
 pub(crate) async fn run(args: &TopArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.list.node).await?;
-    names::module(&admin.cluster().await?, &args.module)?;
+    let has_shards = is_durable_or_sharded(names::module(&admin.cluster().await?, &args.module)?);
     if args.window > Duration::from_secs(1) {
         ProgressDisplay::stderr().step(Duration::ZERO, &format!("sampling calls for {:?}", args.window));
     }
@@ -28,11 +28,11 @@ pub(crate) async fn run(args: &TopArgs, out: &mut Output) -> Result<(), CliError
     let top = admin.get("the module top request", admin.client().top(request)).await?;
     match args.list.output {
         DataOutput::Json => out.print_json(&json!(top)).await,
-        DataOutput::Table => out.print_untrusted(&text(&top, args.window, args.list.limit.into())).await,
+        DataOutput::Table => out.print_untrusted(&text(&top, has_shards, args.window, args.list.limit.into())).await,
     }
 }
 
-fn text(top: &TopResponse, window: Duration, limit: usize) -> String {
+fn text(top: &TopResponse, has_shards: bool, window: Duration, limit: usize) -> String {
     let (calls, entities, size) =
         top.shards.iter().fold((0, 0, 0), |sum, it| (sum.0 + it.calls, sum.1 + it.entities, sum.2 + it.bytes));
     let rate = |calls: u64| format!("{:.0}", calls as f64 / window.as_secs_f64());
@@ -40,6 +40,12 @@ fn text(top: &TopResponse, window: Duration, limit: usize) -> String {
         let of = |whole| own.min(calls) * whole / calls.max(1);
         format!("{:>3} % {}", of(100), "█".repeat(of(BAR_WIDTH) as usize))
     };
+    if !has_shards && entities == 0 && top.keys.is_empty() {
+        let hosts = top.shards.iter().take(limit);
+        let rows = hosts.map(|it| [it.node.clone(), bytes(it.bytes), rate(it.calls), share(it.calls)]);
+        let hosts = table(["NODE", "MEMORY", "CALLS/S", "SHARE"], rows);
+        return format!("{} calls/s\n\n{hosts}{}", rate(calls), no_response(&top.problems));
+    }
     let shards = top.shards.iter().take(limit).map(|it| {
         [it.name.clone(), it.node.clone(), it.entities.to_string(), bytes(it.bytes), rate(it.calls), share(it.calls)]
     });
@@ -79,7 +85,7 @@ mod tests {
             keys,
             problems: vec!["n2: dead".into()],
         };
-        let text = text(&top, Duration::from_secs(2), 1);
+        let text = text(&top, true, Duration::from_secs(2), 1);
         assert!(text.starts_with("100 calls/s across 2 shards; entities in memory: 4, 1.0 KiB"), "{text}");
         assert!(
             text.contains("50 % ██████████\n") && text.ends_with("n2: dead\n") && !text.contains("cart/0"),

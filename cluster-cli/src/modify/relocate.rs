@@ -26,7 +26,7 @@ use crate::{
     inspect::moves,
     names,
     output::Output,
-    text::time,
+    text::{epoch_suffix, time},
     wait::{
         DesiredHosts, WaitGoal, WaitSpec,
         follow::WaitOutcome,
@@ -120,7 +120,7 @@ async fn start_move(
         Some(movement) if movement.to == to => follow_movement(args, operation, &now, movement, changed, out).await,
         _ if now.hosts.iter().any(|host| host.node == to) => {
             let reporter = MoveReporter::new(&now, "", to, changed);
-            reporter.print_unchanged(args.change.output, now.epoch, out).await
+            reporter.print_unchanged(args.change.output, &now, out).await
         }
         // The move finished before we could observe it.
         _ => {
@@ -144,7 +144,7 @@ async fn follow_external(
     let start_time = Instant::now();
     let reporter = MoveReporter::new(before, &host_names(before), to, changed);
     if !changed.changed && !is_switching(before) {
-        return reporter.print_unchanged(output, before.epoch, out).await;
+        return reporter.print_unchanged(output, before, out).await;
     }
     let Some(limit) = args.wait.limit() else { return reporter.print_in_progress(output, out).await };
     let wait = WaitSpec {
@@ -173,7 +173,7 @@ async fn follow_external(
     reporter
         .print_moved(
             output,
-            MoveSummary { epoch: now.epoch, elapsed: Some(start_time.elapsed()), movement: None, moved: None },
+            MoveSummary { module: now, elapsed: Some(start_time.elapsed()), movement: None, moved: None },
             out,
         )
         .await
@@ -229,7 +229,7 @@ fn with_remedy(error: CliError, module: &ClusterModule) -> CliError {
         (CliError::Server(response), Some(movement)) => CliError::Failed(format!(
             "{response}\n  move {}\n  run `outpost move {module} --wait` to watch that move, or `outpost move \
              {module} --abort` to abort it",
-            moves::line(movement, module.epoch),
+            moves::line(movement, module),
             module = module.name
         )),
         _ => error,
@@ -253,7 +253,7 @@ async fn attach(
         (Some(movement), Some(id)) => Err(CliError::Failed(format!(
             "move {id} of `{name}` is not in progress; the active move is {}; run `outpost move {name} --wait` to \
              watch it",
-            moves::line(movement, module.epoch)
+            moves::line(movement, &module)
         ))),
         (None, Some(id)) => {
             // The move may have finished already, in which case we can still report it from the cluster log.
@@ -270,10 +270,10 @@ async fn attach(
             follow(args, operation, reporter, format!("move {id}: {}", started.text), out).await
         }
         (None, None) | (Some(_), None) => Err(CliError::Failed(format!(
-            "module `{name}` is on {} (epoch {}) and has no move in progress; run `outpost move {name} --to NODE` to \
+            "module `{name}` is on {}{} and has no move in progress; run `outpost move {name} --to NODE` to \
              start one",
             host_names(&module),
-            module.epoch
+            epoch_suffix(&module)
         ))),
     }
 }
@@ -342,7 +342,7 @@ async fn follow(
                     return reporter.print_failed(output, "unknown", &reason, out).await;
                 }
             };
-            reporter.print_moved(output, MoveSummary { epoch: now.epoch, elapsed, movement, moved }, out).await
+            reporter.print_moved(output, MoveSummary { module: now, elapsed, movement, moved }, out).await
         }
     }
 }
@@ -364,9 +364,12 @@ async fn abort(
         && movement.phase == "activating"
     {
         return Err(CliError::Failed(format!(
-            "cannot abort move {} of `{name}`: {} has been the owner since epoch {}; to move it back, run `outpost \
+            "cannot abort move {} of `{name}`: {} is already the owner{}; to move it back, run `outpost \
              move {name} --wait` and then `outpost move {name} --to {}`",
-            movement.id, movement.to, module.epoch, movement.from
+            movement.id,
+            movement.to,
+            epoch_suffix(module),
+            movement.from
         )));
     }
     let request = AbortMoveRequest {

@@ -1,9 +1,12 @@
 //! Determines the progress and outcome of a move from cluster views and events.
 
-use outpost_proto::admin::v1::{Cluster, Event, MoveStatus};
+use outpost_proto::admin::v1::{Cluster, ClusterModule, Event, MoveStatus};
 
 use super::{WaitProgress, problem_suffix};
-use crate::{status::printable, text::bytes};
+use crate::{
+    status::printable,
+    text::{bytes, epoch_suffix},
+};
 
 /// Returns the progress of the move with the given ID.
 ///
@@ -20,14 +23,12 @@ pub(super) fn on_cluster(cluster: &Cluster, module: &str, to: &str, id: u64) -> 
         (_, Some(owner)) if owner.state == "failed" => {
             WaitProgress::Failed(format!("the module failed on {to} after the handover{}", problem_suffix(module)))
         }
-        (Some(movement), _) => {
-            WaitProgress::Step { phase: movement.phase.clone(), text: phase(movement, module.epoch) }
-        }
+        (Some(movement), _) => WaitProgress::Step { phase: movement.phase.clone(), text: phase(movement, module) },
         // The move has finished but the target is not serving yet, either because its status report is late or because
         // a failover is in progress.
         (None, Some(owner)) if owner.state != "serving" => {
             let movement = MoveStatus { phase: "activating".to_owned(), to: to.to_owned(), ..MoveStatus::default() };
-            WaitProgress::Step { text: phase(&movement, module.epoch), phase: movement.phase }
+            WaitProgress::Step { text: phase(&movement, module), phase: movement.phase }
         }
         (None, _) => WaitProgress::Done,
     }
@@ -49,7 +50,7 @@ pub(super) fn shard_progress(cluster: &Cluster, module: &str, to: &str) -> WaitP
 }
 
 /// Describes the current phase of a move, such as `copying 12.3 MiB` or `activating on node-2 (epoch 3)`.
-pub(crate) fn phase(movement: &MoveStatus, epoch: u64) -> String {
+pub(crate) fn phase(movement: &MoveStatus, module: &ClusterModule) -> String {
     let has_state = movement.bytes > 0;
     let size = bytes(movement.bytes);
     let text = match movement.phase.as_str() {
@@ -58,7 +59,7 @@ pub(crate) fn phase(movement: &MoveStatus, epoch: u64) -> String {
         "draining" => format!("draining on {}", movement.from),
         "sealed" if has_state => format!("sealed: callers are waiting, {size} of state copied"),
         "sealed" => "sealed: callers are waiting".to_owned(),
-        "activating" => format!("activating on {} (epoch {epoch})", movement.to),
+        "activating" => format!("activating on {}{}", movement.to, epoch_suffix(module)),
         other => other.to_owned(),
     };
     printable(&text)
@@ -141,7 +142,7 @@ pub(crate) fn move_outcome(events: &[Event], module: &str, id: u64) -> MoveOutco
 
 #[cfg(test)]
 mod tests {
-    use outpost_proto::admin::v1::{ClusterModule, ModuleHost};
+    use outpost_proto::admin::v1::ModuleHost;
 
     use super::*;
 
@@ -160,6 +161,7 @@ mod tests {
         let host = ModuleHost { node: node.to_owned(), state: state.to_owned(), error: "no database".to_owned() };
         let cart = ClusterModule {
             name: "cart".to_owned(),
+            state_class: "durable".to_owned(),
             epoch,
             active_move: movement,
             hosts: vec![host],

@@ -40,7 +40,7 @@ async fn cluster_is_shown_as_tables_and_json() {
     assert!(nodes.contains(" node-1  ready  1.2.3    127.0.0.1:7000  2        zone=a  0\n"), "{nodes}");
     assert!(fake.run(&["node", "list", "-o", "wide"]).await.ok().contains("GENERATION"));
     let modules = fake.run(&["module", "list"]).await.ok();
-    assert!(modules.contains("catalog   replicated 1  serving  2      node-1  shop.v1.catalog   -\n"), "{modules}");
+    assert!(modules.contains("catalog   replicated 1  serving  node-1  shop.v1.catalog   -\n"), "{modules}");
     fake.change_module("cart", |cart| cart.state_class = "ephemeral".to_owned());
     assert!(fake.run(&["module", "list"]).await.ok().contains(" cart      exclusive, ephemeral  serving  2 "));
     assert!(

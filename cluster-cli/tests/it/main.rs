@@ -13,3 +13,4 @@ mod moving;
 mod services;
 mod tool;
 mod traffic;
+mod without_entities;

@@ -18,7 +18,10 @@ impl FakeCluster {
 
     /// Hands `cart` over to `node-2` with 64 MiB of state, leaving it in the activating phase.
     fn hand_cart_over(&self) {
-        self.change_module("cart", |cart| cart.epoch = 3);
+        self.change_module("cart", |cart| {
+            cart.state_class = "durable".to_owned();
+            cart.epoch = 3;
+        });
         self.phase("cart", "activating", 64 * MIB);
     }
 
@@ -128,7 +131,7 @@ async fn repeated_move_command_follows_the_running_move() {
 async fn move_wait_follows_a_running_move_without_its_target() {
     let fake = FakeCluster::start().await;
     let none = fake.run(&["move", "cart", "--wait"]).await.failed(1);
-    assert!(none.contains("`cart` is on node-1 (epoch 2) and has no move in progress; run"), "{none}");
+    assert!(none.contains("`cart` is on node-1 and has no move in progress; run"), "{none}");
     fake.start_other_operators_move();
     let (child, mut stderr) = fake.begin(&["move", "cart", "--wait"]);
     line_with(&mut stderr, "  move 101 in progress since 2023-11-14T22:13:20Z (by bob@desk)").await;
@@ -213,7 +216,7 @@ async fn move_wait_survives_a_lost_connection() {
     fake.cart_serves_on_node_2(", with 64.0 MiB of state");
     let output = output(child).await;
     // The CLI missed the handover, but should still see that the module is on the target node.
-    assert!(output.code == Some(0) && output.out.ends_with("(epoch 3)\n"), "{output:?}");
+    assert!(output.code == Some(0) && output.out.ends_with("callers waited 12.3ms\n"), "{output:?}");
 }
 
 #[tokio::test]
@@ -246,7 +249,7 @@ async fn move_can_be_aborted_until_its_handover() {
     fake.change(|cluster| start_move(cluster, "cart", "node-2", "bob"));
     fake.hand_cart_over();
     let late = fake.run(&["move", "cart", "--abort"]).await.failed(1);
-    assert!(late.contains("of `cart`: node-2 has been the owner since epoch 3"), "{late}");
+    assert!(late.contains("of `cart`: node-2 is already the owner (epoch 3)"), "{late}");
     assert!(late.contains("cannot abort move "), "{late}");
     assert!(late.contains("`outpost move cart --to node-1`"), "{late}");
 }

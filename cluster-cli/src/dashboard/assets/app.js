@@ -36,7 +36,6 @@ function show(page, data, view) {
 
 // Loads and renders the current page. Returns `true` if the page must not be refreshed periodically.
 async function load(signal) {
-  logIn();
   const [, path = "cluster", search] = /^#(graph|queues|jobs|events|entities|(?:module|entities|entity)\/[\w-]+)(?:\?(.*))?$/.exec(location.hash) ?? [];
   const [name, module] = path.split("/");
   const query = new URLSearchParams(search);
@@ -52,10 +51,18 @@ async function load(signal) {
   await followEvents(signal, (more) => render((all = [...all, ...more].slice(-MAX_EVENTS))));
 }
 
+// Shows the entity browser's tab if the program has a durable module. Errors are left for the page's request to report.
+async function updateTabs() {
+  const found = await fetchJson("entities").catch(() => null);
+  if (found) document.querySelector('nav a[href="#entities"]').hidden = found.modules.length === 0;
+}
+
 // Cancels the previous refresh loop and starts one for the current page.
 async function watch() {
   controller.abort();
   const { signal } = (controller = new AbortController());
+  logIn();
+  if (!document.hidden) updateTabs();
   while (!signal.aborted && !document.hidden && freeze.ariaPressed !== "true") {
     const interval = /^#(queues\?|jobs)/.test(location.hash) ? STORE_REFRESH_INTERVAL : REFRESH_INTERVAL;
     const period = new Promise((resolve) => setTimeout((refresh = resolve), interval));

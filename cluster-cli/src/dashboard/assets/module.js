@@ -82,7 +82,7 @@ export function modulePage(data, matches) {
   const spent = data.explanation?.length > 0 && [...data.explanation, [bar(data.profile, data.profile.mean_seconds, 260), legend()]];
   return [
     h("h1", {}, `${name} on ${hosts(module.hosts)}`),
-    quiet(state(module.state), move && ` to ${move.to} (${move.phase})`, `; ${kind}, state: ${module.class}, epoch ${epoch}`),
+    quiet(state(module.state), move && ` to ${move.to} (${move.phase})`, `; ${kind}, state: ${module.class}`, module.shows_epoch && `, epoch ${epoch}`),
     problems(module.problems),
     quiet(module.loss ?? ""),
     h("section", { class: "card" }, (spent || ["No latency data."]).map((text) => h("p", {}, text))),

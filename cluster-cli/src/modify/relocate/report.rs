@@ -11,7 +11,7 @@ use crate::{
     error::CliError,
     output::Output,
     status::printable,
-    text::{bytes, elapsed},
+    text::{bytes, elapsed, epoch_suffix},
     wait::{host_names, movement::FinishedMove},
 };
 
@@ -30,8 +30,9 @@ pub(super) struct MoveReporter {
 
 /// Details of a successfully completed move.
 #[derive(Debug)]
-pub(super) struct MoveSummary {
-    pub(super) epoch: u64,
+pub(super) struct MoveSummary<'a> {
+    /// The module after the move.
+    pub(super) module: &'a ClusterModule,
     pub(super) elapsed: Option<Duration>,
     /// The last status observed while the move was in progress.
     pub(super) movement: Option<MoveStatus>,
@@ -81,12 +82,14 @@ impl MoveReporter {
     pub(super) async fn print_unchanged(
         &self,
         output: DataOutput,
-        epoch: u64,
+        module: &ClusterModule,
         out: &mut Output,
     ) -> Result<(), CliError> {
         match output {
-            DataOutput::Json => out.print_json(&self.json("unchanged", epoch, json!({}))).await,
-            DataOutput::Table => out.print(&format!("{} is already on {} (epoch {epoch})", self.module, self.to)).await,
+            DataOutput::Json => out.print_json(&self.json("unchanged", module.epoch, json!({}))).await,
+            DataOutput::Table => {
+                out.print(&format!("{} is already on {}{}", self.module, self.to, epoch_suffix(module))).await
+            }
         }
     }
 
@@ -114,10 +117,10 @@ impl MoveReporter {
     pub(super) async fn print_moved(
         &self,
         output: DataOutput,
-        ended: MoveSummary,
+        ended: MoveSummary<'_>,
         out: &mut Output,
     ) -> Result<(), CliError> {
-        let MoveSummary { epoch, movement, moved, .. } = &ended;
+        let MoveSummary { movement, moved, .. } = &ended;
         let waited = moved.as_ref().and_then(FinishedMove::waited);
         // If another command started the move, we have to take its duration from the cluster log.
         let took = ended.elapsed.or_else(|| moved.as_ref()?.took_ms.map(Duration::from_millis));
@@ -132,7 +135,7 @@ impl MoveReporter {
                     "cancelled": moved.as_ref().and_then(FinishedMove::cancelled_calls),
                     "event": moved.as_ref().map(|moved| &moved.text),
                 });
-                out.print_json(&self.json("moved", *epoch, more)).await
+                out.print_json(&self.json("moved", ended.module.epoch, more)).await
             }
             DataOutput::Table => {
                 let took = took.map(|took| format!(" in {}", elapsed(took))).unwrap_or_default();
@@ -147,8 +150,8 @@ impl MoveReporter {
                 let module = &self.module;
                 let from = self.from();
                 let to = &self.to;
-                let text =
-                    format!("{module} moved{from} to {to}{took}{state}{waited} (epoch {epoch}){cancelled_calls}");
+                let epoch = epoch_suffix(ended.module);
+                let text = format!("{module} moved{from} to {to}{took}{state}{waited}{epoch}{cancelled_calls}");
                 out.print_untrusted(&text).await
             }
         }
