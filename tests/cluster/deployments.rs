@@ -1,10 +1,6 @@
 //! Tests for clusters of real processes that only have a PostgreSQL URL and a secret, and that they are never worse than
 //! plain replicas (INV-33).
 
-mod deployment;
-#[cfg(target_os = "linux")]
-mod networks;
-
 use std::time::Duration;
 
 use outpost_identity::secret::ClusterSecret;
@@ -21,11 +17,11 @@ use outpost_tests::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use deployment::Deployment;
+use crate::deployment_fixture::Deployment;
 
 const LEASE_DURATION: &str = "OUTPOST_CLUSTER__LEASE_DURATION";
 const MAX_REBALANCE_MOVES: &str = "OUTPOST_CLUSTER__MAX_REBALANCE_MOVES";
-const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 async fn put(deployment: &Deployment, number: usize, value: i64) {
     let request = PutRequest { key: "ada".to_owned(), value };

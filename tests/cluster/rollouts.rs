@@ -3,10 +3,6 @@
 //! A version that cannot read the current state must not become ready, and a non-durable version must not be assigned
 //! state that is in the store.
 
-mod program;
-mod retirement;
-mod round_trips;
-
 use std::{
     collections::BTreeMap,
     sync::{
@@ -75,7 +71,7 @@ async fn readiness(cluster: &TestCluster, node: &str) -> (u16, String) {
     probe(cluster.node(node).health_address().unwrap(), "/readyz").await.unwrap()
 }
 
-async fn becomes_ready(cluster: &TestCluster, node: &str) {
+pub(crate) async fn becomes_ready(cluster: &TestCluster, node: &str) {
     until("readiness", async || match readiness(cluster, node).await {
         (200, _) => Ok(()),
         other => Err(format!("{other:?}")),

@@ -1,8 +1,5 @@
 //! Tests for node startup and the errors that prevent it.
 
-mod registrations;
-mod settings;
-
 use std::{
     fs,
     net::TcpListener,
@@ -45,8 +42,8 @@ use crate::status::UNREACHABLE_STORE;
 
 /// A service that responds with a fixed text and counts its calls.
 #[derive(Debug, Clone, Default)]
-struct Responder {
-    text: String,
+pub(crate) struct Responder {
+    pub(crate) text: String,
     calls: Arc<AtomicU64>,
 }
 
@@ -458,18 +455,18 @@ async fn two_services_of_a_module_share_its_state() {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default)]
-struct Desk {
-    greeting: String,
-    seats: u8,
-    patience: HumanDuration,
-    password: Secret,
-    vault: Vault,
+pub(crate) struct Desk {
+    pub(crate) greeting: String,
+    pub(crate) seats: u8,
+    pub(crate) patience: HumanDuration,
+    pub(crate) password: Secret,
+    pub(crate) vault: Vault,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Vault {
-    token: Option<Secret>,
+pub(crate) struct Vault {
+    pub(crate) token: Option<Secret>,
 }
 
 impl Default for Desk {
@@ -485,36 +482,36 @@ async fn desk(config: Config<Desk>) -> FactoryResult<RelayServer<impl Relay>> {
     Ok(RelayServer::new(Responder { text, ..Responder::default() }))
 }
 
-fn with_desk() -> App {
+pub(crate) fn with_desk() -> App {
     program().add(Module::new("front-desk", desk)).add(Module::new("kinds", kinds))
 }
 
-fn config_errors(sources: &ConfigSources) -> Vec<ConfigError> {
+pub(crate) fn config_errors(sources: &ConfigSources) -> Vec<ConfigError> {
     match with_desk().settings(sources) {
         Err(StartError::Config(errors)) => errors,
         other => panic!("{other:?}"),
     }
 }
 
-fn config_error(sources: &ConfigSources) -> String {
+pub(crate) fn config_error(sources: &ConfigSources) -> String {
     let errors = config_errors(sources);
     assert_eq!(errors.len(), 1, "{errors:?}");
     errors[0].to_string()
 }
 
-fn flag(key: &str, value: &str) -> ConfigSources {
+pub(crate) fn flag(key: &str, value: &str) -> ConfigSources {
     ConfigSources::on_free_ports().set(key, value)
 }
 
-fn variable(name: &str, value: &str) -> ConfigSources {
+pub(crate) fn variable(name: &str, value: &str) -> ConfigSources {
     ConfigSources { environment: vec![(name.to_owned(), value.to_owned())], ..ConfigSources::on_free_ports() }
 }
 
 /// A temporary configuration file that is deleted on drop.
-struct File(PathBuf);
+pub(crate) struct File(pub(crate) PathBuf);
 
 impl File {
-    fn new(text: &str) -> Self {
+    pub(crate) fn new(text: &str) -> Self {
         static FILES: AtomicUsize = AtomicUsize::new(0);
         let name = format!("{}-{}.toml", std::process::id(), FILES.fetch_add(1, Ordering::Relaxed));
         let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
@@ -522,11 +519,11 @@ impl File {
         Self(path)
     }
 
-    fn sources(&self) -> ConfigSources {
+    pub(crate) fn sources(&self) -> ConfigSources {
         ConfigSources { file: Some(self.0.clone()), ..ConfigSources::on_free_ports() }
     }
 
-    fn line(&self, line: usize) -> String {
+    pub(crate) fn line(&self, line: usize) -> String {
         format!("{}:{line}:", self.0.display())
     }
 }
@@ -538,7 +535,7 @@ impl Drop for File {
 }
 
 #[track_caller]
-fn assert_contains_all(text: &str, parts: &[&str]) {
+pub(crate) fn assert_contains_all(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "`{part}` not found in: {text}");
     }

@@ -10,7 +10,10 @@ use std::{
 };
 
 use outpost::{App, BoxError, Module, StateClass};
-use outpost_proto::admin::v1::{self as admin, AbortMoveRequest, CordonRequest, DrainRequest, EventsRequest};
+use outpost_proto::admin::{
+    v1 as admin,
+    v1::{AbortMoveRequest, CordonRequest, DrainRequest, EventsRequest},
+};
 use outpost_testkit::{until, within};
 use outpost_tests::{
     clients::was_not_read,

@@ -1,16 +1,52 @@
-//! Integration tests for entities, shards, deliveries and the store.
+//! Integration tests for shards, entities, events, queries and sagas.
 
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
+mod activations;
 mod broadcast;
-mod conversion;
-mod histories;
-mod jobs;
-mod linear;
-mod live_pages;
-mod query_histories;
-mod releases;
-mod rooms;
+mod clocks;
+mod collections;
+mod dead_letters;
+mod deliveries;
+mod delivery_errors;
+mod durability;
+mod durable_histories;
+mod event_histories;
+mod event_pauses;
+mod events;
+mod expiry;
+mod faulty_cluster;
+mod hot_keys;
+mod idempotency;
+mod index_builds;
+mod index_registration;
+mod index_rollouts;
+mod indexes;
+mod keyless_methods;
+mod keys;
+mod lifecycle;
+mod linearizability_checker;
+mod live_queries;
+mod prefix_deletion;
+mod query_fixture;
+mod query_histories_fixture;
+mod query_histories_followers;
+mod query_histories_indexes;
+mod query_model;
+mod query_model_tests;
+mod reminders;
+mod renames;
+mod row_fields;
+mod row_indexes;
+mod saga_audit;
+mod saga_deadlines;
 mod saga_histories;
+mod saga_replies;
+mod saga_rollouts;
+mod saga_workload;
+mod shard_processes;
 mod shards;
-mod sql;
+mod splits;
+mod transactions;
+mod unique_indexes;
+mod writers;

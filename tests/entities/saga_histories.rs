@@ -1,19 +1,18 @@
 //! Checks that every call gets exactly one reply (INV-25) and that a failed call never takes effect (INV-26), by running
 //! sagas in real processes while shards move and split, nodes crash and pause, and a step is added and removed.
 //!
-//! `.ci/slow sagas` runs 100,000 sagas on each engine.
-
-mod audit;
-mod workload;
+//! `.ci/slow faults/sagas` runs 100,000 sagas on each engine.
 
 use futures_util::future::join_all;
 use outpost_proto::admin::v1::EntitiesRequest;
 use outpost_testkit::until;
 use outpost_tests::{postgres::Postgres, sagas::journal, scaled};
 
-use crate::histories::cluster::{FaultyCluster, NODES};
-use audit::Audit;
-use workload::Workload;
+use crate::{
+    faulty_cluster::{FaultyCluster, NODES},
+    saga_audit::Audit,
+    saga_workload::Workload,
+};
 
 const CURRENT: &str = "sagas";
 const PREVIOUS: &str = "previous-sagas";

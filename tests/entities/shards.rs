@@ -1,181 +1,27 @@
 //! Tests sharded modules: routing, moves, splits and entities.
 
-mod activations;
-mod clocks;
-mod dead_letters;
-mod deliveries;
-pub(crate) mod durable;
-mod entities;
-mod errands;
-mod hanging_factories;
-mod keys;
-mod postgres;
-mod processes;
-mod reminders;
-mod splits;
-mod stores;
-mod transactions;
-mod writers;
-
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, atomic::Ordering::SeqCst},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
-use outpost::{App, Budget, Module, Shards, StateClass};
-use outpost_proto::admin::v1::{
-    ChangeDeliveriesRequest, ClusterModule, DeliveriesRequest, DeliveriesResponse, DeliveryFilter, DrainRequest,
-    SplitRequest, TopRequest, TopResponse, change_deliveries_request::Action,
-};
+use outpost::{Budget, Shards, StateClass};
+use outpost_proto::admin::v1::{DrainRequest, TopRequest, TopResponse};
 use outpost_testkit::{until, within};
 use outpost_tests::{
-    cluster::{Setup, TestCluster, module, nodes},
-    keyed::{
-        CounterControls, Tune, counter,
-        v1::{CounterHandle, Later, Step},
-    },
+    admin::{shares, split, wait_serving},
+    cluster::{TestCluster, nodes},
+    counters::{PLAIN, add, balanced, start, value},
+    keyed::v1::{CounterHandle, Step},
     linear::{Deed, MAX_OPERATIONS, Operation, is_linearizable},
 };
-use rusqlite::OptionalExtension as _;
 use tokio::{sync::watch, task::JoinSet, time::Instant};
-use tonic::{Code, Status};
-
-/// A function that customizes a module's registration.
-type Register = fn(Module) -> Module;
-
-/// Makes a module durable without sharding it.
-const STORED: Register = |it| it.state(StateClass::Durable);
-
-/// Leaves the entity settings at their defaults.
-const PLAIN: Tune = |it| it;
-
-fn app(module: Module) -> App {
-    App::new("keyed", "1.0.0").add(module)
-}
-
-/// Returns a cluster setup with shard rebalancing enabled.
-fn balanced(count: usize) -> Setup {
-    nodes(count).set("cluster.max_rebalance_moves", "2")
-}
-
-/// Opens the SQLite store of a cluster.
-fn database(cluster: &TestCluster) -> rusqlite::Connection {
-    rusqlite::Connection::open(cluster.dir().join("store.db")).unwrap()
-}
-
-/// Returns a counter's value in the store.
-fn stored(cluster: &TestCluster, key: &str) -> Option<i64> {
-    let query = "SELECT CAST(state AS INTEGER) FROM outpost_entities WHERE key = ?1";
-    database(cluster).query_row(query, [key.as_bytes()], |row| row.get(0)).optional().unwrap()
-}
-
-/// Makes the store reject any entity whose `NEW` row matches an SQL condition.
-fn refuse_saves(cluster: &TestCluster, condition: &str) {
-    let trigger = format!(
-        "CREATE TRIGGER refusal BEFORE INSERT ON outpost_entities WHEN {condition}
-         BEGIN SELECT RAISE(ABORT, 'the disk is full'); END"
-    );
-    database(cluster).execute_batch(&trigger).unwrap();
-}
-
-fn accept_saves(cluster: &TestCluster) {
-    database(cluster).execute_batch("DROP TRIGGER refusal").unwrap();
-}
-
-/// Waits until the first page of a module's deliveries satisfies `fact`.
-async fn wait_for_deliveries(
-    cluster: &TestCluster,
-    module: &str,
-    fact: impl Fn(&DeliveriesResponse) -> bool,
-) -> DeliveriesResponse {
-    until("a list of deliveries", async || {
-        let request = DeliveriesRequest { module: module.to_owned(), limit: 9, ..DeliveriesRequest::default() };
-        let list = cluster.any_admin().deliveries(request).await.unwrap().into_inner();
-        if list.problems.is_empty() && fact(&list) { Ok(list) } else { Err(format!("{list:?}")) }
-    })
-    .await
-}
-
-/// Retries or discards a module's deliveries, and returns how many were affected.
-async fn change_deliveries(cluster: &TestCluster, module: &str, action: Action, filter: DeliveryFilter) -> u64 {
-    let request = ChangeDeliveriesRequest {
-        module: module.to_owned(),
-        filter: Some(filter),
-        action: action.into(),
-        ..ChangeDeliveriesRequest::default()
-    };
-    let response = cluster.any_admin().change_deliveries(request).await.unwrap().into_inner();
-    assert_eq!(response.problems, [""; 0]);
-    response.count
-}
-
-/// Starts a cluster with the `counter` module, and returns a handle on the first node.
-async fn start(setup: Setup, tune: Tune, register: Register) -> (TestCluster, CounterHandle, Arc<CounterControls>) {
-    let rig = Arc::new(CounterControls::default());
-    let shared = Arc::clone(&rig);
-    let cluster = setup.start(move || app(register(counter(&shared, tune)))).await;
-    wait_serving(&cluster, "counter", |_| true).await;
-    let handle = cluster.handle("n1");
-    (cluster, handle, rig)
-}
-
-/// Waits until every node reports that all of the module's shards are serving and `fact` holds.
-async fn wait_serving(cluster: &TestCluster, name: &str, fact: impl Fn(&ClusterModule) -> bool) -> ClusterModule {
-    let mut seen = ClusterModule::default();
-    for node in cluster.node_names() {
-        let look = |view: &_| {
-            module(view, name).cloned().and_then(|it| {
-                if it.state == "serving" && fact(&it) { Ok(it) } else { Err(format!("{} {:?}", it.state, shares(&it))) }
-            })
-        };
-        seen = cluster.wait_until_at(&node, "all shards to be serving", look).await;
-    }
-    seen
-}
-
-/// Returns the number of shards on each host.
-fn shares(module: &ClusterModule) -> Vec<usize> {
-    module.hosts.iter().map(|host| module.shards_on(&host.node).count()).collect()
-}
-
-fn add(key: &str, amount: i64) -> Step {
-    Step { key: key.to_owned(), amount, ..Step::default() }
-}
-
-fn waiting(step: Step) -> Step {
-    Step { waits: true, ..step }
-}
-
-fn with_id(step: Step, id: &str) -> tonic::Request<Step> {
-    let mut request = tonic::Request::new(step);
-    request.metadata_mut().insert("outpost-call-id", id.parse().unwrap());
-    request
-}
-
-/// Waits until the cluster status reports a `counter` problem containing `part`.
-async fn wait_for_problem(cluster: &TestCluster, part: &str) {
-    shown_for(cluster, "counter", part).await;
-}
-
-/// Waits until the cluster status reports a problem containing `part` for the given module.
-pub(crate) async fn shown_for(cluster: &TestCluster, name: &str, part: &str) {
-    cluster
-        .wait_until(part, |view| {
-            let troubles = module(view, name)?.runtime_problems.join("\n");
-            if troubles.contains(part) { Ok(()) } else { Err(troubles) }
-        })
-        .await;
-}
 
 /// Returns the number of entities that the nodes have in memory.
-async fn in_memory(cluster: &TestCluster) -> u64 {
+pub(crate) async fn in_memory(cluster: &TestCluster) -> u64 {
     top(cluster).await.shards.iter().map(|shard| shard.entities).sum()
 }
 
 /// Waits until the nodes have at most `count` entities in memory.
-async fn evicted_to(cluster: &TestCluster, count: u64) {
+pub(crate) async fn evicted_to(cluster: &TestCluster, count: u64) {
     until("evictions", async || {
         let now = in_memory(cluster).await;
         if now <= count { Ok(()) } else { Err(format!("{now} entities are in memory")) }
@@ -183,40 +29,14 @@ async fn evicted_to(cluster: &TestCluster, count: u64) {
     .await;
 }
 
-/// Waits until the cluster status reports no problems for `counter`.
-async fn healthy(cluster: &TestCluster) {
-    wait_serving(cluster, "counter", |it| it.runtime_problems.is_empty()).await;
-}
-
-/// Returns an error's outcome and reason, such as `not-executed entity-busy`.
-fn outcome_and_reason(status: &Status) -> String {
-    let value = |key| status.metadata().get(key).map_or("-", |value| value.to_str().unwrap());
-    format!("{} {}", value("outpost-outcome"), value("outpost-reason"))
-}
-
-async fn value(counters: &CounterHandle, key: &str) -> i64 {
-    counters.get(add(key, 0)).await.unwrap().into_inner().value
-}
-
-async fn split(cluster: &TestCluster, module: &str, into: u32) -> Result<Vec<String>, Status> {
-    let request = SplitRequest { module: module.to_owned(), into, author: String::new() };
-    Ok(cluster.any_admin().split(request).await?.into_inner().shards)
-}
-
-async fn top(cluster: &TestCluster) -> TopResponse {
+pub(crate) async fn top(cluster: &TestCluster) -> TopResponse {
     cluster.any_admin().top(TopRequest { module: "counter".to_owned(), window_ms: 100 }).await.unwrap().into_inner()
 }
 
-#[track_caller]
-fn refused<T: std::fmt::Debug>(response: Result<T, Status>, code: Code, part: &str) {
-    let status = response.unwrap_err();
-    assert!(status.code() == code && status.message().contains(part), "{status}");
-}
-
 /// A load generator that increments and reads counters, and records every call.
-struct Load {
+pub(crate) struct Load {
     /// The number of calls so far, or `None` to stop the callers.
-    calls: watch::Sender<Option<usize>>,
+    pub(crate) calls: watch::Sender<Option<usize>>,
     callers: JoinSet<Vec<(usize, Operation)>>,
 }
 
@@ -225,7 +45,7 @@ impl Load {
     ///
     /// Four consecutive calls share a key so that they overlap. Keys are reused in rotation, and are replaced before
     /// their history becomes too long to check.
-    fn on(cluster: &TestCluster, nodes: &[&str], keys: usize) -> Self {
+    pub(crate) fn on(cluster: &TestCluster, nodes: &[&str], keys: usize) -> Self {
         let calls = watch::Sender::new(Some(0));
         let mut callers = JoinSet::new();
         for node in nodes.iter().cycle().take(6) {
@@ -258,13 +78,13 @@ impl Load {
         Self { calls, callers }
     }
 
-    async fn more(&self, calls: usize) {
+    pub(crate) async fn more(&self, calls: usize) {
         let goal = self.calls.borrow().map(|now| now + calls);
         within("more calls", self.calls.subscribe().wait_for(|now| *now >= goal)).await.unwrap();
     }
 
     /// Reads each key once more, and checks that its history is linearizable. Returns the number of failed calls.
-    async fn check(self, counters: &CounterHandle) -> usize {
+    pub(crate) async fn check(self, counters: &CounterHandle) -> usize {
         self.calls.send_replace(None);
         let mut histories: BTreeMap<usize, Vec<Operation>> = BTreeMap::new();
         for (key, operation) in self.callers.join_all().await.into_iter().flatten() {

@@ -2,18 +2,24 @@
 //!
 //! The crate root provides a scriptable service that covers all four gRPC call types and counts its calls.
 
+pub mod admin;
 pub mod adopted;
 pub mod authority;
 pub mod boards;
+pub mod cards;
 pub mod chat;
 pub mod clients;
 pub mod closures;
 pub mod cluster;
 pub mod collector;
+pub mod counters;
 pub mod database;
 pub mod deliveries;
 pub mod desk;
+pub mod durations;
+pub mod engine;
 pub mod errand;
+pub mod errors;
 pub mod frames;
 pub mod history;
 pub mod inventory;
@@ -41,6 +47,7 @@ pub mod sagas;
 pub mod scrape;
 pub mod script;
 pub mod service;
+pub mod steps;
 pub mod store;
 pub mod stranger;
 pub mod tally;

@@ -1,4 +1,4 @@
-//! Generated services for the upgrade and rollback tests in `tests/cluster/rollouts`.
+//! Generated services for the upgrade and rollback tests in `tests/cluster/rollouts.rs`.
 
 #![allow(
     clippy::allow_attributes_without_reason,

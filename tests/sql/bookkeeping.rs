@@ -1,0 +1,287 @@
+//! Tests that the statements which Outpost adds to a transaction neither depend on its state nor reveal its data.
+
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use outpost::{App, BoxError, Db, Handle as _, JobQueue, Module, Tx};
+use outpost_proto::admin::v1::ChangeJobRequest;
+use outpost_testkit::{Setup, until};
+use outpost_tests::{
+    cluster::nodes,
+    orders::{self, EffectsCall, Senders},
+    postgres::Postgres,
+};
+use sqlx::{AssertSqlSafe, Connection as _, PgConnection, postgres::PgPoolOptions};
+
+use crate::fixture::{Shop, probe, session, taken, wait_for_blocked, wait_for_rows};
+
+/// Runs the SQL that it is given.
+#[derive(Debug, Clone, outpost::Dependencies)]
+struct Scripts {
+    db: Db,
+    effects: JobQueue<orders::EffectsHandle>,
+}
+
+#[outpost::service]
+impl Scripts {
+    /// Also enqueues a job that records `id`.
+    pub async fn run_in_tx(&self, tx: &mut Tx, script: String, id: i64) -> outpost::Result<String> {
+        run(tx, &script).await?;
+        self.effects.enqueue_in(tx, EffectsCall::record("job".to_owned(), id))?;
+        Ok(script)
+    }
+
+    pub async fn run_on_pool(&self, script: String) -> outpost::Result<()> {
+        sqlx::raw_sql(AssertSqlSafe(script)).execute(&self.db).await?;
+        Ok(())
+    }
+}
+
+async fn run(connection: &mut PgConnection, script: &str) -> sqlx::Result<()> {
+    sqlx::raw_sql(AssertSqlSafe(script)).execute(connection).await.map(drop)
+}
+
+async fn with_scripts(setup: Setup, database: Postgres) -> (Shop, JobQueue<ScriptsHandle>) {
+    add_scripts(orders::app, setup.set("store.url", &database.url()), database).await
+}
+
+async fn add_scripts(
+    app: impl Fn() -> App + Send + Sync + 'static,
+    setup: Setup,
+    database: Postgres,
+) -> (Shop, JobQueue<ScriptsHandle>) {
+    let (sender, senders) = probe("sender");
+    let (author, scripts) = probe("author");
+    let app = move || app().add(Module::service("scripts", |scripts: Scripts| scripts)).add(sender()).add(author());
+    let cluster = setup.start(app).await;
+    (Shop { cluster, senders: taken(senders).await, database }, taken(scripts).await)
+}
+
+fn job(id: i64) -> outpost::Call {
+    EffectsCall::record("job".to_owned(), id).untyped()
+}
+
+#[tokio::test]
+async fn messages_and_results_are_stored_whatever_the_role_of_the_transaction() {
+    let (shop, scripts) = with_scripts(nodes(1), Postgres::start().await).await;
+    shop.database
+        .sql(
+            "CREATE ROLE tenant; GRANT tenant TO shop; GRANT ALL ON orders TO tenant; \
+             CREATE FUNCTION require_tenant() RETURNS trigger LANGUAGE plpgsql AS $$ \
+                 BEGIN ASSERT current_user = 'tenant'; RETURN NULL; END $$; \
+             CREATE CONSTRAINT TRIGGER late AFTER INSERT ON orders INITIALLY DEFERRED \
+                 FOR EACH ROW EXECUTE FUNCTION require_tenant()",
+        )
+        .await;
+    let insert = |id: i64| format!("SET LOCAL ROLE tenant; INSERT INTO orders (id) VALUES ({id})");
+    let handle: ScriptsHandle = shop.cluster.handle("n1");
+    handle.run_in_tx(insert(1), 1).await.unwrap();
+    for _ in 0..2 {
+        handle.with_idempotency_key("second").run_in_tx(insert(2), 2).await.unwrap();
+    }
+    scripts.enqueue(ScriptsCall::run_in_tx(insert(3), 3)).await.unwrap();
+    wait_for_rows(&shop.database, "SELECT id FROM effects ORDER BY id", &["1", "2", "3"]).await;
+}
+
+#[tokio::test]
+async fn read_only_job_commits() {
+    let (shop, scripts) = with_scripts(nodes(1), Postgres::database().await).await;
+    let report = "SET TRANSACTION READ ONLY; SELECT count(*) FROM orders".to_owned();
+    let id = scripts.enqueue(ScriptsCall::run_in_tx(report, 1)).await.unwrap();
+    wait_for_rows(&shop.database, "SELECT id FROM effects", &["1"]).await;
+    shop.cluster.wait_idle().await;
+    assert_eq!(scripts.get(&id).await.unwrap().unwrap().attempts.len(), 1);
+}
+
+#[tokio::test]
+async fn neither_statements_nor_errors_contain_the_data() {
+    let (shop, scripts) = with_scripts(nodes(1), Postgres::database().await).await;
+    shop.database
+        .sql(
+            "CREATE TABLE statements (sql text); CREATE TABLE users (email text UNIQUE INITIALLY DEFERRED); \
+             GRANT ALL ON statements, users TO PUBLIC; \
+             CREATE FUNCTION log() RETURNS trigger LANGUAGE plpgsql AS $$ \
+                 BEGIN INSERT INTO public.statements VALUES (current_query()); RETURN NULL; END $$; \
+             CREATE CONSTRAINT TRIGGER log AFTER INSERT ON orders INITIALLY DEFERRED \
+                 FOR EACH ROW EXECUTE FUNCTION log()",
+        )
+        .await;
+    for (id, length) in [(1, 1), (2, 2000)] {
+        let mut tx = shop.senders.db.begin().await.unwrap();
+        run(&mut tx, &format!("INSERT INTO orders (id) VALUES ({id})")).await.unwrap();
+        shop.senders.jobs.enqueue_in(&mut tx, EffectsCall::record("x".repeat(length), id)).unwrap();
+        tx.commit().await.unwrap();
+    }
+    assert_eq!(shop.database.sql("SELECT count(*), count(DISTINCT sql) FROM statements").await, ["2|1"]);
+
+    let duplicates = "INSERT INTO users VALUES ('ada@example.com'), ('ada@example.com')".to_owned();
+    let id = scripts.enqueue(ScriptsCall::run_in_tx(duplicates, 3)).await.unwrap();
+    let error = until("an attempt to fail", async || {
+        let attempts = scripts.get(&id).await.unwrap().unwrap().attempts;
+        attempts.into_iter().find_map(|attempt| attempt.error).ok_or("none has".to_owned())
+    })
+    .await;
+    let error = format!("{error:?}");
+    assert!(error.contains("users_email_key") && !error.contains("ada@example.com"), "{error}");
+}
+
+#[tokio::test]
+async fn rolling_back_to_a_savepoint_in_sql_discards_its_messages() {
+    let shop = Shop::start(nodes(1)).await;
+    let Senders { db, jobs, changes, .. } = &shop.senders;
+    let mut received = changes.subscribe("orders").await;
+    let mut tx = db.begin().await.unwrap();
+    let steps = [
+        "SET TRANSACTION ISOLATION LEVEL READ COMMITTED",
+        "SAVEPOINT a",
+        "SAVEPOINT b",
+        "ROLLBACK TO b",
+        "RELEASE a",
+        "SAVEPOINT c",
+        "SAVEPOINT d",
+        "RELEASE d",
+        "ROLLBACK TO c",
+    ];
+    for (id, step) in (0..).zip(steps) {
+        jobs.enqueue_in(&mut tx, job(id)).unwrap();
+        changes.send_in(&mut tx, "orders", id).unwrap();
+        run(&mut tx, step).await.unwrap();
+    }
+    // The twin that has been rolled back must not stand in for this one.
+    jobs.enqueue_unique_in(&mut tx, job(9)).unwrap();
+    run(&mut tx, "ROLLBACK TO c").await.unwrap();
+    jobs.enqueue_unique_in(&mut tx, job(9)).unwrap();
+    tx.commit().await.unwrap();
+
+    for id in [0, 1, 2, 4, 5] {
+        assert_eq!(*received.recv().await.unwrap(), id);
+    }
+    shop.cluster.wait_idle().await;
+    assert_eq!(shop.database.sql("SELECT id FROM effects ORDER BY id").await, ["0", "1", "2", "4", "5", "9"]);
+    assert!(received.recv().now_or_never().is_none());
+}
+
+/// Sends a message right after dropping a nested transaction, and then runs `next`.
+async fn send_after_nested_rollback(shop: &Shop, id: i64, next: &str) -> sqlx::Result<()> {
+    let mut tx = shop.senders.db.begin().await?;
+    run(&mut tx, "SAVEPOINT a").await?;
+    drop(tx.begin().await?);
+    shop.senders.jobs.enqueue_in(&mut tx, job(id)).unwrap();
+    run(&mut tx, next).await?;
+    tx.commit().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn savepoint_also_covers_a_message_that_follows_a_dropped_transaction() {
+    let shop = Shop::start(nodes(1)).await;
+    send_after_nested_rollback(&shop, 0, "SAVEPOINT b; ROLLBACK TO b").await.unwrap();
+    for id in 1..20 {
+        send_after_nested_rollback(&shop, id, "ROLLBACK TO a").await.unwrap();
+    }
+    assert_eq!(shop.effects().await, ["job|0"]);
+}
+
+#[tokio::test]
+async fn commit_fails_if_the_savepoint_of_a_message_is_unknown() {
+    let shop = Shop::start(nodes(1)).await;
+    let lock = session(&shop.database, "SELECT pg_advisory_lock(1)").await;
+    let mut tx = shop.senders.db.begin().await.unwrap();
+    assert!(run(&mut tx, "SELECT pg_advisory_xact_lock(1)").now_or_never().is_none());
+    shop.senders.jobs.enqueue_in(&mut tx, job(1)).unwrap();
+    let connection: &mut PgConnection = &mut tx;
+    drop(lock);
+    run(connection, "SELECT").await.unwrap();
+    assert!(tx.commit().await.unwrap_err().to_string().contains("a dropped query"));
+}
+
+#[tokio::test]
+async fn messages_are_not_silently_lost_with_the_settings_of_their_transaction() {
+    let shop = Shop::start(nodes(1)).await;
+    for script in ["RESET ALL", "COMMIT; BEGIN"] {
+        let mut tx = shop.senders.db.begin().await.unwrap();
+        run(&mut tx, "SELECT").await.unwrap();
+        shop.senders.jobs.enqueue_in(&mut tx, job(1)).unwrap();
+        run(&mut tx, script).await.unwrap();
+        let error = tx.commit().await.unwrap_err().to_string();
+        assert!(error.contains("`RESET ALL`"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn end_of_an_attempt_cancels_its_query_on_the_pool() {
+    let (shop, scripts) = with_scripts(nodes(1).set("delivery.timeout", "400ms"), Postgres::database().await).await;
+    check_that_query_is_cancelled(&shop, &scripts).await;
+}
+
+#[tokio::test]
+async fn end_of_an_attempt_cancels_its_query_on_the_pool_of_the_application() {
+    let database = Postgres::database().await;
+    let url = format!("{}?application_name=mine", database.url());
+    let pool = PgPoolOptions::new().max_connections(1).connect_lazy(&url).unwrap();
+    let setup = nodes(1).set("delivery.timeout", "400ms").set("store.url", &database.url());
+    let (shop, scripts) = add_scripts(move || orders::app().pool(pool.clone()), setup, database).await;
+    check_that_query_is_cancelled(&shop, &scripts).await;
+
+    // This statement cannot run in a transaction.
+    scripts.enqueue(ScriptsCall::run_on_pool("VACUUM orders".to_owned())).await.unwrap();
+    wait_for_rows(&shop.database, "SELECT vacuum_count FROM pg_stat_user_tables WHERE relname = 'orders'", &["1"])
+        .await;
+    let name: String = sqlx::query_scalar("SHOW application_name").fetch_one(&shop.senders.db).await.unwrap();
+    assert_eq!(name, "mine");
+}
+
+#[tokio::test]
+async fn end_of_an_attempt_cancels_its_query_behind_a_pooler() {
+    let database = Postgres::start().await;
+    let (_bouncer, port) = database.bouncer_with("pool_mode = session\ndefault_pool_size = 30").await;
+    let setup = nodes(1).set("delivery.timeout", "400ms").set("store.url", &database.url_at(port));
+    let (shop, scripts) = add_scripts(orders::app, setup.set("sql.max_connections", "2"), database).await;
+    // In transaction mode, which sqlx cannot use with older poolers, a query may get a session that lacks this setting.
+    for mut connection in [shop.senders.db.acquire().await.unwrap(), shop.senders.db.acquire().await.unwrap()] {
+        run(&mut connection, "RESET client_connection_check_interval").await.unwrap();
+    }
+    check_that_query_is_cancelled(&shop, &scripts).await;
+}
+
+#[tokio::test]
+async fn end_of_a_cron_run_cancels_its_query_on_the_pool_of_the_application() {
+    async fn report(context: outpost::Context, db: Db) -> Result<(), BoxError> {
+        let work = move || {
+            let db = db.clone();
+            async move { Ok(sqlx::raw_sql("SELECT pg_advisory_xact_lock(1)").execute(&db).await.map(drop)?) }
+        };
+        context.cron("report", outpost::Cron::new("@yearly", "UTC")?, work).timeout(Duration::from_secs(2));
+        Ok(())
+    }
+    let database = Postgres::database().await;
+    let _lock = session(&database, "SELECT pg_advisory_lock(1)").await;
+    let pool = PgPoolOptions::new().connect_lazy(&database.url()).unwrap();
+    let app = move || App::new("shop", "1.0.0").pool(pool.clone()).add(Module::worker("reports", report));
+    let cluster = nodes(1).set("store.url", &database.url()).set("delivery.max_attempts", "1").start(app).await;
+    wait_for_rows(&database, "SELECT count(*) FROM outpost_jobs", &["1"]).await;
+    let retry = ChangeJobRequest { id: "cron:reports:report".to_owned(), ..ChangeJobRequest::default() };
+    cluster.any_admin().change_job(retry).await.unwrap();
+    wait_for_blocked(&database, 1).await;
+    wait_for_blocked(&database, 0).await;
+}
+
+async fn check_that_query_is_cancelled(shop: &Shop, scripts: &JobQueue<ScriptsHandle>) {
+    let _lock = session(&shop.database, "SELECT pg_advisory_lock(1)").await;
+    let script = "INSERT INTO orders (id) VALUES (1); SELECT pg_advisory_xact_lock(1)".to_owned();
+    let id = scripts.enqueue(ScriptsCall::run_on_pool(script)).await.unwrap();
+    wait_for_blocked(&shop.database, 1).await;
+    scripts.cancel(&id).await.unwrap();
+    wait_for_blocked(&shop.database, 0).await;
+}
+
+#[tokio::test]
+async fn key_does_not_limit_how_long_a_transaction_is_idle() {
+    let shop = Shop::start(nodes(1)).await;
+    let request = http::Request::post("/").header("Idempotency-Key", "first").body(()).unwrap();
+    let key = outpost::sql::IdempotencyKey::of(&request.into_parts().0).unwrap();
+    let limit = shop.senders.db.idempotent(key, 1, &(), async |tx| {
+        let show = sqlx::query_scalar::<_, String>("SHOW idle_in_transaction_session_timeout");
+        Ok(show.fetch_one(&mut **tx).await?)
+    });
+    assert_eq!(limit.await.unwrap(), "0");
+}
