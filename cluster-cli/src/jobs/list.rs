@@ -11,7 +11,7 @@ use outpost_proto::{
     delivery::{DeliveryKind, JobState},
 };
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use tonic::Code;
 
 use super::{cron_name, fetch, require_complete, selection::DeliverySelection, summary::DeliverySummary};
@@ -49,7 +49,7 @@ pub(super) async fn run(args: &JobListArgs, out: &mut Output) -> Result<(), CliE
     let FilterArgs { method, module, kind, key, .. } = &args.filter;
     let state = args.state.as_deref().and_then(JobState::from_name);
     let mut summary = None;
-    // A delivery has no other states, so the store alone can list the jobs that are in those.
+    // A reminder or a failed call is either scheduled or a dead letter.
     let selection = if !matches!(state, None | Some(JobState::Scheduled | JobState::DeadLetter)) {
         if let Some(module) = module {
             names::module(&admin.cluster().await?, module)?;
@@ -70,44 +70,30 @@ pub(super) async fn run(args: &JobListArgs, out: &mut Output) -> Result<(), CliE
         }
         selection
     };
-    let listing = match (JobListing::fetch(&admin, args, state, &selection).await, &summary) {
-        (Ok(listing), _) => listing,
-        // Backlogs need neither the store nor the `operate` scope, so show them even if the jobs can't be listed.
-        (Err(error), Some(summary)) if method.is_none() => return print_backlogs(args, summary, error, out).await,
+    let mut sections = summary.as_ref().map(DeliverySummary::sections).unwrap_or_default();
+    let mut value = summary.as_ref().map_or(json!({}), |summary| json!(summary));
+    let problems = match (JobListing::fetch(&admin, args, state, &selection).await, summary) {
+        (Ok(listing), _) => {
+            if let (Value::Object(all), Value::Object(fields)) = (&mut value, json!(listing)) {
+                all.extend(fields);
+            }
+            sections.push(listing.text(args.list.limit.into()));
+            listing.problems
+        }
+        // Backlogs need neither the `operate` scope nor the store, so show them even if the jobs can't be listed.
+        (Err(error), Some(summary)) if error.has_code(Code::PermissionDenied) => {
+            let _ = writeln!(io::stderr(), "warning: only backlogs are shown: {error}");
+            summary.problems
+        }
+        (Err(error), Some(summary)) if method.is_none() => [summary.problems, vec![error.to_string()]].concat(),
         (Err(error), _) => return Err(error),
     };
-    if args.list.output == DataOutput::Json {
-        let mut value = json!(listing);
-        if let Some(summary) = &summary {
-            value["methods"] = json!(summary.methods);
-            value["backlogs"] = json!(summary.backlogs);
-            value["subscribers"] = json!(summary.subscribers);
-        }
-        out.print_json(&value).await?;
-    } else {
-        let mut sections = summary.map(|summary| summary.sections()).unwrap_or_default();
-        sections.push(listing.text(args.list.limit.into()));
-        out.print_untrusted(&sections.join("\n")).await?;
-    }
-    require_complete("the list may be incomplete", &listing.problems)
-}
-
-/// Prints only the backlogs, because listing the jobs has failed with `error`.
-async fn print_backlogs(
-    args: &JobListArgs,
-    summary: &DeliverySummary,
-    error: CliError,
-    out: &mut Output,
-) -> Result<(), CliError> {
+    value["problems"] = json!(problems);
     match args.list.output {
-        DataOutput::Json => out.print_json(&json!(summary)).await?,
-        DataOutput::Table => out.print_untrusted(&summary.sections().join("\n")).await?,
+        DataOutput::Json => out.print_json(&value).await?,
+        DataOutput::Table => out.print_untrusted(&sections.join("\n")).await?,
     }
-    if !error.has_code(Code::PermissionDenied) {
-        return Err(error);
-    }
-    let _ = writeln!(io::stderr(), "warning: only backlogs are shown: {error}");
-    require_complete("the list may be incomplete", &summary.problems)
+    require_complete("the list may be incomplete", &problems)
 }
 
 impl JobListing {
@@ -140,24 +126,19 @@ impl JobListing {
     }
 
     fn text(&self, limit: usize) -> String {
-        let mut rows: Vec<_> = self.jobs.iter().map(job_row).chain(self.deliveries.iter().map(delivery_row)).collect();
+        let mut rows: Vec<JobRow> = self.jobs.iter().map(JobRow::of_job).collect();
+        rows.extend(self.deliveries.iter().map(JobRow::of_delivery));
         if rows.is_empty() {
             return "no matching jobs found\n".to_owned();
         }
-        rows.sort_by_key(|(urgency, _)| *urgency);
+        rows.sort_by_key(JobRow::rank);
         let has_more = self.is_truncated || rows.len() > limit || self.total_deliveries > self.deliveries.len() as u64;
-        let mut text = table(HEADERS, rows.into_iter().take(limit).map(|(_, cells)| cells));
+        let mut text = table(HEADERS, rows.iter().take(limit).map(JobRow::cells));
         if has_more {
             text += "more not shown; raise --limit, or filter with --state, --method or --key\n";
         }
-        let mut filters = BTreeSet::new();
-        for job in self.jobs.iter().filter(|job| job.state == JobState::DeadLetter.as_str()) {
-            filters.insert(filter_of(job_kind(job), &job.method, &job.module));
-        }
-        for delivery in self.deliveries.iter().filter(|delivery| delivery.is_dead_letter) {
-            filters.insert(filter_of(&delivery.kind, &delivery.method, module_of(delivery)));
-        }
-        for filter in filters {
+        let dead_letters = rows.iter().filter(|row| row.job.state == JobState::DeadLetter.as_str());
+        for filter in dead_letters.map(JobRow::filter).collect::<BTreeSet<_>>() {
             text += &format!(
                 "to resolve dead letters, run `outpost job retry {filter}` or `outpost job cancel {filter}`\n"
             );
@@ -212,69 +193,64 @@ fn job_id(delivery: &Delivery) -> Option<String> {
     is_in_jobs_table(&delivery.kind).then(|| delivery.name.clone())
 }
 
-/// Returns the arguments that select a dead letter, along with the others of its method or kind.
-fn filter_of(kind: &str, method: &str, module: &str) -> String {
-    if kind == DeliveryKind::Call.as_str() || kind == DeliveryKind::Job.as_str() {
-        format!("--method {}", method.trim_start_matches('/'))
-    } else {
-        format!("--module {module} --kind {kind}")
+/// A row of the table, which shows a delivery like any other job.
+struct JobRow {
+    job: Job,
+    kind: String,
+    /// The name of a reminder.
+    name: String,
+    attempts: usize,
+}
+
+impl JobRow {
+    fn of_job(job: &Job) -> Self {
+        Self { job: job.clone(), kind: job_kind(job).to_owned(), name: String::new(), attempts: job.attempts.len() }
     }
-}
 
-/// The order of the rows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Urgency {
-    DeadLetter,
-    Failing,
-    Pending,
-    Finished,
-}
+    fn of_delivery(delivery: &Delivery) -> Self {
+        let Delivery { kind, name, method, key, due_ms, every_ms, mut cron, error, .. } = delivery.clone();
+        if every_ms > 0 {
+            cron = humantime::format_duration(Duration::from_millis(every_ms)).to_string();
+        }
+        let id = job_id(delivery).unwrap_or_default();
+        let module = module_of(delivery).to_owned();
+        let state = if delivery.is_dead_letter { JobState::DeadLetter } else { JobState::Scheduled }.as_str().into();
+        let name = if kind == DeliveryKind::Reminder.as_str() { name } else { String::new() };
+        let job = Job { id, method, module, state, key, due_ms, cron, error, ..Job::default() };
+        Self { job, kind, name, attempts: delivery.attempts as usize }
+    }
 
-impl Urgency {
-    fn of(state: &str, error: &str) -> Self {
-        match JobState::from_name(state) {
-            Some(JobState::DeadLetter) => Self::DeadLetter,
-            Some(state) if state.is_finished() => Self::Finished,
-            _ if error.is_empty() => Self::Pending,
-            _ => Self::Failing,
+    /// Sorts dead letters first, followed by failing, healthy and finished jobs.
+    fn rank(&self) -> u8 {
+        match JobState::from_name(&self.job.state) {
+            Some(JobState::DeadLetter) => 0,
+            Some(state) if state.is_finished() => 3,
+            _ if self.job.error.is_empty() => 2,
+            _ => 1,
         }
     }
-}
 
-fn job_row(job: &Job) -> (Urgency, [String; 10]) {
-    let cells = [
-        job.id.clone(),
-        job_kind(job).to_owned(),
-        dash(job.method.trim_start_matches('/')),
-        job.state.clone(),
-        time(job.due_ms),
-        dash(&job.key.escape_debug().to_string()),
-        dash(&job.cron),
-        job.attempts.len().to_string(),
-        dash(job.attempts.last().map_or("", |attempt| &attempt.node)),
-        dash(&job.error),
-    ];
-    (Urgency::of(&job.state, &job.error), cells)
-}
+    /// Returns the arguments that select this row, along with the others of its method or kind.
+    fn filter(&self) -> String {
+        if self.kind == DeliveryKind::Call.as_str() || self.kind == DeliveryKind::Job.as_str() {
+            return format!("--method {}", self.job.method.trim_start_matches('/'));
+        }
+        format!("--module {} --kind {}", self.job.module, self.kind)
+    }
 
-fn delivery_row(delivery: &Delivery) -> (Urgency, [String; 10]) {
-    let Delivery { kind, name, .. } = delivery;
-    let state = if delivery.is_dead_letter { JobState::DeadLetter } else { JobState::Scheduled }.as_str();
-    let schedule = match delivery.every_ms {
-        0 => dash(&delivery.cron),
-        every_ms => humantime::format_duration(Duration::from_millis(every_ms)).to_string(),
-    };
-    let cells = [
-        dash(&job_id(delivery).unwrap_or_default()),
-        if kind == DeliveryKind::Reminder.as_str() { format!("{kind} {name}") } else { kind.clone() },
-        dash(delivery.method.trim_start_matches('/')),
-        state.to_owned(),
-        time(delivery.due_ms),
-        dash(&delivery.key.escape_debug().to_string()),
-        schedule,
-        delivery.attempts.to_string(),
-        dash(""),
-        dash(&delivery.error),
-    ];
-    (Urgency::of(state, &delivery.error), cells)
+    fn cells(&self) -> [String; 10] {
+        let Self { job, kind, name, attempts } = self;
+        [
+            dash(&job.id),
+            format!("{kind} {name}").trim_end().to_owned(),
+            dash(job.method.trim_start_matches('/')),
+            job.state.clone(),
+            time(job.due_ms),
+            dash(&job.key.escape_debug().to_string()),
+            dash(&job.cron),
+            attempts.to_string(),
+            dash(job.attempts.last().map_or("", |attempt| &attempt.node)),
+            dash(&job.error),
+        ]
+    }
 }

@@ -36,11 +36,12 @@ impl DeliverySelection {
         Ok(selection)
     }
 
-    /// Selects the senders of the method in `args` or, if it has no method, the modules that have dead letters.
+    /// Selects the senders of the method in `args` or, if it has no method, the modules whose backlogs have failures.
     pub(super) fn in_cluster(summary: &DeliverySummary, args: &FilterArgs) -> Result<Self, CliError> {
         let mut selection = Self { problems: summary.problems.clone(), ..Self::empty(args) };
         let Some(method) = &args.method else {
-            let backlogs = summary.backlogs.iter().filter(|row| row.backlog.dead_letters > 0);
+            let backlogs =
+                summary.backlogs.iter().filter(|row| row.backlog.dead_letters > 0 || !row.backlog.error.is_empty());
             selection.modules.extend(backlogs.map(|row| row.module.clone()));
             return Ok(selection);
         };

@@ -21,7 +21,7 @@ use crate::{
 pub(crate) struct DeliverySummary {
     pub(crate) methods: Vec<MethodQueue>,
     pub(crate) backlogs: Vec<ModuleBacklog>,
-    pub(super) subscribers: Vec<EventSubscription>,
+    subscribers: Vec<EventSubscription>,
     /// Descriptions of the nodes and modules whose backlogs could not be determined.
     pub(crate) problems: Vec<String>,
 }
@@ -34,7 +34,7 @@ pub(crate) struct ModuleBacklog {
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct EventSubscription {
+struct EventSubscription {
     event: String,
     /// Name of the module that delivers the event.
     from: String,
@@ -117,10 +117,6 @@ impl DeliverySummary {
                 if let Some(paused) = &queue.paused {
                     text += &format!("{}\n", pause::describe(paused));
                 }
-                if queue.calls.dead_letters > 0 {
-                    let name = queue.name();
-                    text += &format!("{name} has dead letters; see `outpost job list --method {name}`\n");
-                }
                 if queue.calls.interrupted > 0 {
                     let attempts = count(queue.calls.interrupted as usize, "interrupted attempt");
                     text += &format!("{} has had {attempts}; the node logs have the causes\n", queue.name());
@@ -131,12 +127,7 @@ impl DeliverySummary {
         let others: Vec<&ModuleBacklog> = self.backlogs.iter().filter(|row| !row.is_shown_by_method()).collect();
         if !others.is_empty() {
             let headers = ["MODULE", "KIND", "TARGET", "PENDING", "DEAD-LETTERS", "LAG", "ERROR"];
-            let mut text = table(headers, others.iter().map(|other| other.row()));
-            let rows = others.iter().filter(|row| row.backlog.dead_letters > 0);
-            for module in rows.map(|row| &row.module).collect::<BTreeSet<_>>() {
-                text += &format!("{module} has dead letters; see `outpost job list --module {module}`\n");
-            }
-            sections.push(text);
+            sections.push(table(headers, others.iter().map(|other| other.row())));
         }
         if !self.subscribers.is_empty() {
             sections

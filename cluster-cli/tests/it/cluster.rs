@@ -42,12 +42,12 @@ async fn cluster_is_shown_as_tables_and_json() {
     let modules = fake.run(&["module", "list"]).await.ok();
     assert!(modules.contains("catalog   replicated 1  serving  node-1  shop.v1.catalog   -\n"), "{modules}");
     fake.change_module("cart", |cart| cart.state_class = "ephemeral".to_owned());
-    assert!(fake.run(&["module", "list"]).await.ok().contains(" cart      exclusive, ephemeral  serving  2 "));
+    assert!(fake.run(&["module", "list"]).await.ok().contains(" cart      exclusive, ephemeral  serving  node-1 "));
     assert!(
         fake.run(&["module", "describe", "cart"])
             .await
             .ok()
-            .starts_with("cart is serving on node-1 (exclusive, ephemeral, ")
+            .starts_with("cart is serving on node-1 (exclusive, ephemeral)")
     );
 
     assert_eq!(fake.run(&["module", "hosts", "cart"]).await.ok(), "node-1\n");

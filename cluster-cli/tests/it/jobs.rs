@@ -35,7 +35,8 @@ async fn start(is_down: Arc<AtomicBool>) -> Shop {
 async fn sell_mug(cli: &Shop) -> String {
     cli.run(&["call", "--internal", "Auction/Open", r#"{"id": "mug", "title": "A mug", "seconds": 2}"#]).await.ok();
     cli.run(&["call", "--internal", "Auction/Bid", r#"{"id": "mug", "bidder": "ada", "cents": 5}"#]).await.ok();
-    cli.until(&["job", "list"], "see `outpost job list --method auctions.v1.Mail/OnSold`").await
+    wait_for_queue(cli, "/auctions.v1.Mail/OnSold", "dead_letters", 1).await;
+    cli.until(&["job", "list"], "run `outpost job retry --method auctions.v1.Mail/OnSold`").await
 }
 
 fn has_row(table: &str, cells: &[&str]) -> bool {
