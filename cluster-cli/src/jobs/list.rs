@@ -73,11 +73,12 @@ pub(super) async fn run(args: &JobListArgs, out: &mut Output) -> Result<(), CliE
     let mut sections = summary.as_ref().map(DeliverySummary::sections).unwrap_or_default();
     let mut value = summary.as_ref().map_or(json!({}), |summary| json!(summary));
     let problems = match (JobListing::fetch(&admin, args, state, &selection).await, summary) {
-        (Ok(listing), _) => {
+        (Ok(listing), summary) => {
             if let (Value::Object(all), Value::Object(fields)) = (&mut value, json!(listing)) {
                 all.extend(fields);
             }
-            sections.push(listing.text(args.list.limit.into()));
+            let has_backlog = summary.is_some_and(|summary| summary.methods.iter().any(|it| it.calls.pending > 0));
+            sections.push(listing.text(args.list.limit.into(), has_backlog));
             listing.problems
         }
         // Backlogs need neither the `operate` scope nor the store, so show them even if the jobs can't be listed.
@@ -125,9 +126,12 @@ impl JobListing {
         Ok(Self { jobs, is_truncated, deliveries: listed.deliveries, total_deliveries, problems: listed.problems })
     }
 
-    fn text(&self, limit: usize) -> String {
+    fn text(&self, limit: usize, has_backlog: bool) -> String {
         let mut rows: Vec<JobRow> = self.jobs.iter().map(JobRow::of_job).collect();
         rows.extend(self.deliveries.iter().map(JobRow::of_delivery));
+        if rows.is_empty() && has_backlog {
+            return "calls that have no ID are only listed one by one once they have failed\n".to_owned();
+        }
         if rows.is_empty() {
             return "no matching jobs found\n".to_owned();
         }

@@ -126,6 +126,12 @@ async fn paused_method_receives_its_events_once_it_is_resumed() {
     let summary = cli.run(&["job", "list"]).await.ok();
     assert!(has_row(&summary, &["auctions.v1.Mail/OnSold", "paused"]), "{summary}");
 
+    let listed = cli.run(&["job", "list", "--method", "Mail/OnSold"]).await.ok();
+    assert!(
+        has_row(&listed, &["auctions.v1.Mail/OnSold", "paused", "1"]) && !listed.contains("no matching"),
+        "{listed}"
+    );
+
     let resume = ["job", "resume", "auctions.v1.Mail/OnSold"];
     assert_eq!(cli.run(&resume).await.ok(), "resumed the jobs of auctions.v1.Mail/OnSold\n");
     assert_eq!(cli.run(&resume).await.ok(), "auctions.v1.Mail/OnSold is not paused\n");

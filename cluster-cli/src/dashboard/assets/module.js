@@ -90,7 +90,7 @@ export function modulePage(data, matches) {
       "Incoming calls": callTable("From", "from", calls("to")),
       "Outgoing calls": callTable("To", "to", calls("from")),
       "Live pages": livePages(data.live_routes ?? {}),
-      Deliveries: deliveries(data.supervised ?? []),
+      "Job backlogs": deliveries(data.supervised ?? []),
       Placement: placement(data, matches),
       Supervision: supervision(data.supervised ?? []),
       Events: events(data.events),
