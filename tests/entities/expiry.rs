@@ -50,6 +50,23 @@ async fn sleeping_entity_expires_along_with_its_entries_and_rows(engine: Engine)
 }
 
 #[tokio::test]
+async fn entity_expires_at_the_given_time_or_at_once_if_that_has_passed() {
+    let engine = Engine::sqlite();
+    let (cluster, cards, _) = start_cards(engine.nodes(1), indexed).await;
+    fill(&cards, "", 3).await;
+    let now = cluster.now();
+    cards.edit("0", &[Op::ExpireAt(now - HOUR)]).await.unwrap();
+    cards.edit("1", &[Op::ExpireAt(now + HOUR)]).await.unwrap();
+    // An entity has one expiry, so the later call replaces the earlier one.
+    cards.edit("2", &[Op::Expire(HOUR), Op::ExpireAt(now + 3 * HOUR)]).await.unwrap();
+    for (time, left) in [(HOUR / 2, &["1", "2"][..]), (HOUR, &["2"]), (2 * HOUR, &[])] {
+        cluster.advance(time).await;
+        wait_for_count(&engine, "outpost_entities", left.len()).await;
+        assert_eq!(engine.sql("SELECT CAST(key AS TEXT) FROM outpost_entities ORDER BY key").await, left);
+    }
+}
+
+#[tokio::test]
 async fn entity_without_a_store_expires_after_a_move() {
     let rig = CardRig::new(unindexed);
     let cluster = nodes(2).start(move || app(rig.in_memory_module())).await;

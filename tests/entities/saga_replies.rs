@@ -6,6 +6,7 @@ use outpost_proto::admin::v1::{DeliveryFilter, change_deliveries_request::Action
 use outpost_testkit::until;
 use outpost_tests::{
     admin::{change_deliveries, split},
+    attempts::Behavior,
     cluster::nodes,
     durations::{HOUR, MILLISECOND},
     engine::Engine,
@@ -13,8 +14,7 @@ use outpost_tests::{
     on_both_engines,
     postgres::Postgres,
     steps::{
-        Behavior, CacheCall, LedgerCall, Program, ProviderCall, REMINDING, Record, Steps, hanging, replied, task,
-        task_in,
+        CacheCall, LedgerCall, Program, ProviderCall, REMINDING, Record, Steps, hanging, replied, task, task_in,
         v1::{
             NumberedHandle, Plan, Receipt, SenderHandle, Task, numbered_server::NumberedCall, sender_server::SenderCall,
         },
@@ -90,7 +90,7 @@ async fn store_errors_and_marked_errors_end_in_the_right_outcome(engine: Engine)
     steps.cluster.delete_prefix("gone/").await;
 
     steps.rig.script("deadlock", [Behavior::Deadlock]);
-    steps.rig.script("forwarded", [Behavior::Forward(task("inner"))]);
+    steps.rig.script("forwarded", [Behavior::Forward("inner")]);
     steps.rig.fail("inner", 1, refusal());
     steps.rig.fail("committed", 1, commit_anyway(Status::unauthenticated("wrong password")));
     steps.rig.script("large", [Behavior::Pad(1_000_000)]);
@@ -267,7 +267,7 @@ async fn reply_reaches_only_the_entity_that_sent_the_call() {
     let numbered: NumberedHandle = steps.cluster.handle("n1");
     for number in [0, -7, 17, i64::MAX] {
         let id = number.to_string();
-        let calls = steps.rig.prepare([LedgerCall::apply(&task(&id)).typed().reply_to(NumberedCall::finished).typed()]);
+        let calls = steps.rig.prepare([LedgerCall::apply(&task(&id)).typed().reply_to(NumberedCall::finished)]);
         let plan = Plan { number, calls, ..Plan::default() };
         numbered.send(plan.clone()).await.unwrap();
         steps.cluster.wait_idle().await;

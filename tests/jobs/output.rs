@@ -110,6 +110,19 @@ async fn output_continues_across_retries_and_can_be_followed_from_any_position(e
     assert_eq!(read_all(chat.follow(&dead_letter, 0).await, 0).await, (30, Code::Aborted));
 }
 
+#[tokio::test]
+async fn writer_knows_the_id_of_its_job_in_every_attempt() {
+    let chat = Chat::launch(nodes(1)).await;
+    let mut expected = Vec::new();
+    for attempts in [2, 1] {
+        let job =
+            chat.front().start(Prompt { tokens: Some(attempts), interval_ms: 0, fails_after: Some(1) }).await.unwrap();
+        chat.cluster.wait_idle().await;
+        expected.extend(vec![job; attempts as usize]);
+    }
+    assert_eq!(*chat.stats.jobs.lock().unwrap(), expected);
+}
+
 async fn follower_fails_if_its_position_is_past_the_end(engine: Engine) {
     let chat = Chat::launch(engine.nodes(1)).await;
     let finished = chat.front().start(Prompt { tokens: Some(6), interval_ms: 0, fails_after: None }).await.unwrap();

@@ -9,8 +9,8 @@
 )]
 
 use outpost_proto::admin::v1::{
-    ChangeDeliveriesRequest, Cluster, ClusterModule, DeliveriesRequest, DeliveriesResponse, DeliveryFilter,
-    SplitRequest, change_deliveries_request::Action,
+    Backlog, ChangeDeliveriesRequest, Cluster, ClusterModule, DeliveriesRequest, DeliveriesResponse, DeliveryFilter,
+    MethodBacklog, SplitRequest, TreeRequest, change_deliveries_request::Action,
 };
 use outpost_testkit::until;
 use tonic::Status;
@@ -89,4 +89,34 @@ pub async fn status_line_at(cluster: &TestCluster, node: &str, part: &str) {
         if view.problems.iter().any(|line| line.contains(part)) { Ok(()) } else { Err(view.problems.join("\n")) }
     };
     cluster.wait_until_at(node, part, is_shown).await;
+}
+
+/// Returns the cluster's backlog of calls and jobs for a module.
+pub async fn backlog(cluster: &TestCluster, receiver: &str) -> Backlog {
+    let tree = cluster.any_admin().tree(TreeRequest::default()).await.unwrap().into_inner();
+    let modules = tree.nodes.into_iter().flat_map(|node| node.modules);
+    let parts = modules.flat_map(|module| module.backlogs).filter(|it| it.target == receiver);
+    Backlog::merged(parts.map(|part| Backlog { kind: String::new(), ..part }).collect()).pop().unwrap_or_default()
+}
+
+/// Moves a module or a shard to `node`, unless it is already there.
+pub async fn place(cluster: &TestCluster, module: &str, node: &str) {
+    if cluster.host_of(module).await != node {
+        cluster.move_module(module, node).await;
+    }
+}
+
+/// Waits until the backlog of one of a module's methods satisfies `fact`, and returns it.
+pub async fn wait_for_method(
+    cluster: &TestCluster,
+    module: &str,
+    method: &str,
+    fact: impl Fn(&MethodBacklog) -> bool,
+) -> MethodBacklog {
+    until(&format!("the backlog of `{method}`"), async || {
+        let backlog = backlog(cluster, module).await;
+        let found = backlog.methods.iter().find(|it| it.method == method && fact(it));
+        found.cloned().ok_or_else(|| format!("{backlog:?}"))
+    })
+    .await
 }

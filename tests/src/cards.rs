@@ -15,7 +15,7 @@ use std::{
         Arc, Mutex, OnceLock,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use futures_util::TryStreamExt as _;
@@ -163,6 +163,7 @@ pub enum Op {
     /// Broadcasts the entity's key.
     Broadcast,
     Expire(Duration),
+    ExpireAt(SystemTime),
     CancelExpiry,
     /// Blocks while the rig's latch is closed.
     Wait,
@@ -324,6 +325,7 @@ impl CardMethods {
             }
             Op::Broadcast => self.broadcast.send("all", script(&key, &[]))?,
             Op::Expire(delay) => card.expire_after(delay)?,
+            Op::ExpireAt(time) => card.expire_at(time)?,
             Op::CancelExpiry => drop(card.cancel_expiry()),
             Op::Wait => self.rig.latch.pass().await,
             Op::Fail => return Err(Status::failed_precondition("the test has asked for this")),

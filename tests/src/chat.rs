@@ -9,7 +9,7 @@
 
 use std::{
     sync::{
-        Arc, LazyLock,
+        Arc, LazyLock, Mutex,
         atomic::{AtomicBool, AtomicU32, Ordering::SeqCst},
     },
     time::Duration,
@@ -44,6 +44,8 @@ pub struct ModelStats {
     pub calls: AtomicU32,
     pub running: AtomicU32,
     pub must_finish: AtomicBool,
+    /// The job whose output each call has opened.
+    pub jobs: Mutex<Vec<JobId>>,
 }
 
 /// Counts a call to the model as running until it is dropped.
@@ -74,6 +76,7 @@ impl Model {
     pub async fn answer(&self, metadata: &CallMetadata, prompt: Prompt) -> Result<u32> {
         let _running = RunningCall::start(&self.stats);
         let mut output = self.output.open(metadata).await?;
+        self.stats.jobs.lock().expect("lock is never poisoned").push(output.job_id().clone());
         let earlier = output.earlier().len() as u32;
         let mut ticks = interval(Duration::from_millis(prompt.interval_ms.max(1)));
         let mut number = earlier;

@@ -4,6 +4,7 @@
 
 pub mod admin;
 pub mod adopted;
+pub mod attempts;
 pub mod authority;
 pub mod boards;
 pub mod cards;

@@ -1,4 +1,5 @@
-//! An application whose senders make the calls that a test prepares, and whose receivers follow the test's script.
+//! An application of protobuf services, whose senders make the calls that a test prepares, and whose receivers follow
+//! the test's script.
 
 #![allow(
     missing_docs,
@@ -8,25 +9,16 @@
     reason = "the tests explain the fixture"
 )]
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    future::ready,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{future::ready, sync::Arc, time::Duration};
 
-use axum::{Router, extract::Path, routing::get};
 use outpost::{
-    App, BoxError, Call, Entity, Index, JobQueue, Module, Outbox, Outcome, Reply, Shards, StateClass, Trace,
-    WithServices, testing::NoServices,
+    App, BoxError, Call, Entity, Index, JobQueue, Module, Outbox, Outcome, Reply, Shards, StateClass, WithServices,
+    testing::NoServices,
 };
-use outpost_proto::admin::v1::{Backlog, MethodBacklog, TreeRequest};
+use outpost_proto::admin::v1::{Backlog, MethodBacklog};
 use outpost_testkit::{Setup, TestCluster, until};
 use serde::{Deserialize, Serialize};
-use tokio::{
-    task::JoinSet,
-    time::{Instant, sleep},
-};
+use tokio::task::JoinSet;
 use tonic::{
     Request, Response, Status,
     transport::{self, Server, server::TcpIncoming},
@@ -40,7 +32,10 @@ use self::v1::{
     provider_server::{Provider, ProviderServer},
     sender_server::{KeyedSender, SenderCall},
 };
-use crate::keyed::Latch;
+use crate::{
+    admin,
+    attempts::{self, Behavior},
+};
 
 #[allow(
     clippy::allow_attributes_without_reason,
@@ -93,141 +88,18 @@ pub fn replied(call: Call<Task, Receipt>) -> Call<Task, Receipt> {
     call.typed().reply_to(SenderCall::finished).typed()
 }
 
-/// The behavior of one attempt.
-#[derive(Debug, Clone)]
-pub enum Behavior {
-    Fail(Status),
-    Panic,
-    /// Responds with this many bytes of padding.
-    Pad(usize),
-    /// Calls the entity that is running the attempt, and propagates the error with `?`.
-    Deadlock,
-    /// Calls the ledger with this task, and propagates its error with `?`.
-    Forward(Task),
-}
-
-/// An attempt that reached a method.
-#[derive(Debug, Clone)]
-pub struct Attempt {
-    pub id: String,
-    pub group: String,
-    pub started_at: Instant,
-    pub trace: Option<String>,
-}
-
-/// The number of attempts that run at the same time.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Concurrency {
-    pub current: usize,
-    pub peak: usize,
-}
-
-/// State shared between a test and the modules on its nodes.
-#[derive(Default)]
-pub struct Rig {
-    pub latch: Latch,
-    prepared: Mutex<Vec<Vec<Call>>>,
-    scripts: Mutex<BTreeMap<String, VecDeque<Behavior>>>,
-    pub attempts: Mutex<Vec<Attempt>>,
-    /// Concurrency by method path and by group.
-    concurrency: Mutex<BTreeMap<String, Concurrency>>,
-    job_queues: Mutex<BTreeMap<String, JobQueue<(LedgerHandle, ProviderHandle)>>>,
-}
-
-/// Counts an attempt as running until it finishes or is cancelled.
-struct RunningAttempt<'a> {
-    rig: &'a Rig,
-    name: &'a str,
-}
-
-impl Drop for RunningAttempt<'_> {
-    fn drop(&mut self) {
-        self.rig.concurrency.lock().unwrap().get_mut(self.name).unwrap().current -= 1;
-    }
-}
+pub type Rig = attempts::Rig<JobQueue<(LedgerHandle, ProviderHandle)>>;
 
 impl Rig {
-    /// Sets the behavior of the next attempts for a task. Any further attempts succeed.
-    ///
-    /// The reply method for the task `a` uses the ID `reply to a`.
-    pub fn script(&self, id: &str, behaviors: impl IntoIterator<Item = Behavior>) {
-        self.scripts.lock().unwrap().insert(id.to_owned(), behaviors.into_iter().collect());
-    }
-
-    /// Makes the next `count` attempts for a task fail.
-    pub fn fail(&self, id: &str, count: usize, status: Status) {
-        self.script(id, vec![Behavior::Fail(status); count]);
-    }
-
-    /// Stores calls for a sender, and returns the value for [`Plan::calls`].
-    pub fn prepare(&self, calls: impl IntoIterator<Item = Call<Task, Receipt>>) -> u64 {
-        let mut prepared = self.prepared.lock().unwrap();
-        prepared.push(calls.into_iter().map(Call::untyped).collect());
-        prepared.len() as u64
-    }
-
-    /// Returns the attempts for the tasks whose IDs start with `prefix`, oldest first.
-    pub fn attempts(&self, prefix: &str) -> Vec<Attempt> {
-        self.attempts.lock().unwrap().iter().filter(|it| it.id.starts_with(prefix)).cloned().collect()
-    }
-
-    pub fn count(&self, prefix: &str) -> usize {
-        self.attempts.lock().unwrap().iter().filter(|it| it.id.starts_with(prefix)).count()
-    }
-
-    /// Waits for at least `count` attempts for the tasks whose IDs start with `prefix`.
-    pub async fn attempted(&self, prefix: &str, count: usize) {
-        until(&format!("{count} attempts for `{prefix}`"), async || {
-            let seen = self.count(prefix);
-            if seen >= count { Ok(()) } else { Err(format!("{seen} attempts")) }
-        })
-        .await;
-    }
-
-    /// Returns the concurrency of a method or a group.
-    pub fn concurrency(&self, name: &str) -> Concurrency {
-        self.concurrency.lock().unwrap().get(name).copied().unwrap_or_default()
-    }
-
-    /// Returns the job queue of the `api` module's replica on a node.
-    pub async fn job_queue(&self, node: &str) -> JobQueue<(LedgerHandle, ProviderHandle)> {
-        until("`api` to start", async || self.job_queues.lock().unwrap().get(node).cloned().ok_or_else(String::new))
-            .await
-    }
-
-    fn enter<'a>(&'a self, name: &'a str) -> RunningAttempt<'a> {
-        let mut all = self.concurrency.lock().unwrap();
-        let concurrency = all.entry(name.to_owned()).or_default();
-        concurrency.current += 1;
-        concurrency.peak = concurrency.peak.max(concurrency.current);
-        RunningAttempt { rig: self, name }
-    }
-
     /// Records an attempt and follows its script. Only the ledger has the handle that is needed to make calls.
     async fn run(&self, method: &str, task: &Task, ledger: Option<&LedgerHandle>) -> Result<Receipt, Status> {
-        let _in_method = self.enter(method);
-        let _in_group = self.enter(&task.group);
-        self.attempts.lock().unwrap().push(Attempt {
-            id: task.id.clone(),
-            group: task.group.clone(),
-            started_at: Instant::now(),
-            trace: Trace::current().map(|trace| trace.id()),
-        });
-        if task.waits {
-            self.latch.pass().await;
-        }
-        if task.work_ms > 0 {
-            sleep(Duration::from_millis(task.work_ms)).await;
-        }
+        let _running = [self.enter(method), self.enter(&task.group)];
         let mut receipt = Receipt { id: task.id.clone(), ..Receipt::default() };
-        let behavior = self.scripts.lock().unwrap().get_mut(&task.id).and_then(VecDeque::pop_front);
-        match behavior {
-            None => {}
-            Some(Behavior::Fail(status)) => return Err(status),
-            Some(Behavior::Panic) => panic!("panic injected by test"),
+        match self.attempt(&task.id, &task.group, task.waits, task.work_ms).await? {
             Some(Behavior::Pad(size)) => receipt.padding = vec![0; size],
             Some(Behavior::Deadlock) => drop(ledger.unwrap().apply(task_in(&task.group, "nested")).await?),
-            Some(Behavior::Forward(other)) => drop(ledger.unwrap().apply(other).await?),
+            Some(Behavior::Forward(id)) => drop(ledger.unwrap().apply(task_in(id, id)).await?),
+            _ => {}
         }
         Ok(receipt)
     }
@@ -284,9 +156,10 @@ impl KeyedSender for Senders {
         if let Some(task) = &plan.task {
             self.outbox.send(sender, replied(LedgerCall::apply(task)))?;
         }
-        let Some(index) = plan.calls.checked_sub(1) else { return Ok(()) };
-        let calls = self.rig.prepared.lock().unwrap()[index as usize].clone();
-        for call in calls {
+        if plan.calls == 0 {
+            return Ok(());
+        }
+        for call in self.rig.prepared(plan.calls) {
             if plan.key == REMINDING {
                 sender.remind("later", call.after(Duration::from_secs(60)))?;
             } else {
@@ -407,7 +280,7 @@ pub fn external_ledger(rig: &Arc<Rig>) -> (JoinSet<Result<(), transport::Error>>
 pub struct Program {
     pub ledger: fn(Module) -> Module,
     pub provider: fn(Module) -> Module,
-    /// Whether to add the `api` and `site` modules, which enqueue calls.
+    /// Whether to add the `api` module, which enqueues calls.
     pub enqueues: bool,
 }
 
@@ -421,7 +294,7 @@ impl Program {
     pub fn app(self, rig: &Arc<Rig>, node: &str) -> App {
         let app = App::new("steps", "1.0.0").add(sender(rig)).add(numbered(rig)).add(cache(rig));
         let app = app.add((self.ledger)(ledger(rig))).add((self.provider)(provider(rig)));
-        if self.enqueues { app.add(api(rig, node)).add(Module::web("site", site).on_every_node()) } else { app }
+        if self.enqueues { app.add(api(rig, node)) } else { app }
     }
 }
 
@@ -458,28 +331,12 @@ fn provider(rig: &Arc<Rig>) -> Module {
 
 /// Returns a replicated module that lends its job queue to the test. It doesn't depend on `cache`.
 fn api(rig: &Arc<Rig>, node: &str) -> Module {
-    rig.job_queues.lock().unwrap().remove(node);
-    let rig = Arc::clone(rig);
-    let node = node.to_owned();
+    let lend = rig.job_queue_lender(node);
     let new = move |jobs: JobQueue<(LedgerHandle, ProviderHandle)>| {
-        rig.job_queues.lock().unwrap().insert(node.clone(), jobs);
+        lend(jobs);
         ready(Ok::<_, BoxError>(NoServices))
     };
     Module::new("api", new).on_every_node()
-}
-
-async fn site(jobs: JobQueue<ProviderHandle>) -> Result<Router, BoxError> {
-    Ok(Router::new().route("/mail/{id}", get(enqueue_mail)).with_state(jobs))
-}
-
-async fn enqueue_mail(
-    axum::extract::State(jobs): axum::extract::State<JobQueue<ProviderHandle>>,
-    Path(id): Path<String>,
-) -> String {
-    match jobs.enqueue(ProviderCall::mail(&task(&id))).await {
-        Ok(_) => "enqueued".to_owned(),
-        Err(status) => status.to_string(),
-    }
 }
 
 /// A cluster that runs the application.
@@ -557,22 +414,13 @@ impl Steps {
         serde_json::from_str(&json.get_ref().text).unwrap()
     }
 
-    /// Returns the cluster's backlog of calls and jobs for a module.
     pub async fn backlog(&self, receiver: &str) -> Backlog {
-        let tree = self.cluster.any_admin().tree(TreeRequest::default()).await.unwrap().into_inner();
-        let modules = tree.nodes.into_iter().flat_map(|node| node.modules);
-        let parts = modules.flat_map(|module| module.backlogs).filter(|it| it.target == receiver);
-        Backlog::merged(parts.map(|part| Backlog { kind: String::new(), ..part }).collect()).pop().unwrap_or_default()
+        admin::backlog(&self.cluster, receiver).await
     }
 
     /// Waits until the backlog of one of the provider's methods satisfies `fact`, and returns it.
     pub async fn wait_for_method(&self, method: &str, fact: impl Fn(&MethodBacklog) -> bool) -> MethodBacklog {
-        until(&format!("the backlog of `{method}`"), async || {
-            let backlog = self.backlog("provider").await;
-            let found = backlog.methods.iter().find(|it| it.method == method && fact(it));
-            found.cloned().ok_or_else(|| format!("{backlog:?}"))
-        })
-        .await
+        admin::wait_for_method(&self.cluster, "provider", method, fact).await
     }
 
     /// Places the sender's shards on two nodes.
@@ -582,10 +430,7 @@ impl Steps {
         }
     }
 
-    /// Moves a module or a shard to `node`, unless it is already there.
     pub async fn place(&self, module: &str, node: &str) {
-        if self.cluster.host_of(module).await != node {
-            self.cluster.move_module(module, node).await;
-        }
+        admin::place(&self.cluster, module, node).await;
     }
 }
