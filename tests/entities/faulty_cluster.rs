@@ -1,6 +1,7 @@
 //! Runs an application on three nodes, and injects faults.
 //!
-//! By default, the tests that use it only inject a few faults. `.ci/slow` sets `TEST_SCALE=full` to run them at full size.
+//! By default, the tests that use it only inject a few faults. `.ci/slow` sets `TEST_SCALE=full` to run them at
+//! full size.
 
 use std::{
     path::PathBuf,

@@ -1,4 +1,6 @@
-//! Integration tests for calls between modules, and their supervision and observation. The `rust_` files cover Rust services.
+//! Integration tests for calls between modules, and their supervision and observation.
+//!
+//! The `rust_` files cover Rust services.
 
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
