@@ -49,6 +49,7 @@ pub fn code(error: &sqlx::Error) -> Option<&str> {
 /// Returns an error's message, with the server's detail and hint, and a remedy if there is a known one.
 pub fn describe(error: &sqlx::Error) -> String {
     let Some(error) = server_error(error) else { return error.to_string() };
+    // In sqlx 0.9.1, `Display` appends "at line N", which is a line of the server's source and not of the query.
     let mut text = error.message().to_owned();
     for more in [error.detail(), error.hint()].into_iter().flatten() {
         text += &format!(" ({})", more.trim_end_matches('.').replace('\n', "; "));

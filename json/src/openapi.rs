@@ -2,7 +2,8 @@
 //!
 //! **Invariant:** every operation in the document can be called from a generated client. For this reason, the document
 //! omits streaming methods, Connect `GET` requests and paths containing `**`, none of which OpenAPI can express.
-//! Map-typed query parameters are also omitted because generators encode them inconsistently.
+//! Map-typed query parameters are also omitted because generators encode them inconsistently. For example,
+//! openapi-python-client 0.29.1 sends `?color=red` instead of `?labels[color]=red`.
 
 mod rust_types;
 

@@ -5,7 +5,7 @@ use outpost::Budget;
 use outpost::prelude::*;
 
 /// Memory for one hash in a single pass, as OWASP recommends. Blocks over 32 MiB also go back to
-/// the operating system, while glibc lets those of the default size pile up.
+/// the operating system, while glibc 2.36 lets those of argon2 0.6.0's default size pile up.
 const MEMORY_KIB: u32 = 46 * 1024;
 
 pub fn module() -> Module {

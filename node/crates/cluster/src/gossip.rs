@@ -179,8 +179,8 @@ async fn start_chitchat(options: &GossipOptions, limiter: FanoutLimiter) -> Resu
         },
         marked_for_deletion_grace_period: DEAD_NODE_GRACE_PERIOD,
         catchup_callback: None,
-        // The predicate only filters `live_nodes_watcher`, which we use as a change signal. Without it, chitchat clones
-        // the state of every node in each round in which any value has changed.
+        // In chitchat 0.13.0, the predicate filters `live_nodes_watcher`, which we only use as a change signal, but not
+        // `live_nodes`. Without it, chitchat clones the state of every node in each round in which any value changes.
         extra_liveness_predicate: Some(Box::new(|_| false)),
         protocol_version: ProtocolVersion::V1,
     };

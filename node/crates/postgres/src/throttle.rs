@@ -1,8 +1,8 @@
 //! Limits the rate of connection attempts to a host that is slow or silent. This module performs no I/O.
 //!
-//! Abandoned attempts are not free. A paused PgBouncer, for example, counts each of them toward `max_client_conn` until
-//! it resumes, so a few nodes could lock everybody else out. PostgreSQL forks a process for each attempt, so nodes that
-//! reacted to its slowness with more attempts would keep it slow.
+//! Abandoned attempts are not free. A paused PgBouncer 1.18.0, for example, counts each of them toward
+//! `max_client_conn` until it resumes, so a few nodes could lock everybody else out. PostgreSQL forks a process for
+//! each attempt, so nodes that reacted to its slowness with more attempts would keep it slow.
 
 use std::time::Duration;
 

@@ -479,7 +479,7 @@ fn resolve(statement: &str, instance: &str, is_file: bool) -> String {
 }
 
 fn schema_version(sql: &Connection) -> rusqlite::Result<i64> {
-    // `Connection::table_exists` consults the connection's cached schema, and would miss another node's migration.
+    // In rusqlite 0.43.0, `table_exists` uses the connection's cached schema, and would miss another node's migration.
     if !sql.prepare("SELECT 1 FROM sqlite_schema WHERE name = 'outpost_store'")?.exists(())? {
         return Ok(0);
     }

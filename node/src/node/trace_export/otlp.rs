@@ -75,7 +75,8 @@ impl OtelEnv<'_> {
         if cfg!(feature = "aws-lc") {
             outpost_identity::crypto::install_default();
         }
-        // The exporter has no root certificates by default, so fall back to the system's.
+        // opentelemetry-otlp 0.33.1 trusts no root certificates over gRPC, even with its `tls-roots` feature, and
+        // ignores `OTEL_EXPORTER_OTLP_CERTIFICATE`.
         let tls = match self.file("CERTIFICATE")? {
             Some(authority) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority)),
             None => ClientTlsConfig::new().with_native_roots(),

@@ -1,7 +1,8 @@
 //! A wrapper for incoming bodies that detects truncation.
 //!
-//! hyper treats an HTTP/2 stream that was reset with `NO_ERROR` as having ended normally. Node.js sends such a reset
-//! when `destroy()` is called on an `http2` stream, so a partial upload could otherwise be mistaken for a complete one.
+//! hyper 1.12.0 treats an HTTP/2 stream that was reset with `NO_ERROR` as having ended normally, and only
+//! `is_end_stream` tells the difference. Node.js sends such a reset when `destroy()` is called on an `http2` stream, so
+//! a partial upload could otherwise be mistaken for a complete one.
 
 use std::{
     pin::Pin,

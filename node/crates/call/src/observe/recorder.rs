@@ -18,7 +18,7 @@ use crate::context::{CallContext, headers, origin::CallOrigin, web::WebResponseI
 
 /// Largest error size, in bytes, that all gRPC clients accept.
 ///
-/// grpcio randomly rejects metadata between 8 and 16 KiB.
+/// grpcio 1.85.1 randomly rejects metadata between 8 and 16 KiB.
 const LONG_ERROR: usize = 8 << 10;
 
 /// Records a call in the metrics exactly once, when it completes.

@@ -189,6 +189,7 @@
       morph(document.body, page.body);
     } catch (error) {
       // A field with a name such as `attributes` or `matches` hides a property of its form that the morph needs.
+      // htmx 4.0.2 then throws, and leaves the rest of the page as it was.
       console.warn("Replacing the page, because it could not be morphed. Try renaming a form's fields.", error);
       replaceBody(parse(html));
     }
@@ -212,6 +213,7 @@
     const restorers = [...drafts].map(saveDraft);
     const fragment = document.createDocumentFragment();
     fragment.append(replacement);
+    // In htmx 4.0.2, `htmx.swap` would move the focus back to an `autofocus` field on every update.
     api.morph(element, fragment, false);
     htmx.process(document.body);
 

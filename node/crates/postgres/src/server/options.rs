@@ -245,7 +245,7 @@ fn seconds(value: &str) -> Result<Option<Duration>, OptionError> {
 }
 
 fn path(value: &str) -> Option<PathBuf> {
-    // sqlx adds this prefix when it generates a URL. See `findings/sqlx-url-prefixes-certificate-paths.sh`.
+    // In sqlx 0.9.1, `to_url_lossy` adds this prefix to the path of each certificate.
     let path = value.strip_prefix("file: ").unwrap_or(value);
     (!path.is_empty()).then(|| path.into())
 }

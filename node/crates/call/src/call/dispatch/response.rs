@@ -198,8 +198,8 @@ impl CallBody {
                     let code = code_in(trailers).unwrap_or(Code::Ok);
                     headers::strip_status(trailers, code);
                 }
-                // tonic's body can yield more frames after its trailers, so drop it now. See
-                // `findings/tonic-body-goes-on-after-trailers.sh`.
+                // When tonic 0.14.11 rejects an oversized response, the body yields the error's trailers and then the
+                // rejected bytes, so drop it now.
                 if frame.is_trailers() {
                     panics::discard(self.slot.shard(), self.path.path(), self.body.take());
                 }

@@ -1,7 +1,7 @@
 //! Validates responses from external servers: enforces the message size limit, decompresses messages, and strips
 //! metadata that is reserved for nodes.
 //!
-//! Some servers compress responses even if the client did not ask for it. See `findings/grpcio-compresses-unasked.sh`.
+//! A grpcio 1.86.1 server with compression enabled gzips its responses even if the client only accepts `identity`.
 
 use bytes::{Bytes, BytesMut};
 use futures_util::stream;

@@ -76,8 +76,8 @@ fn is_breaking(rule: Rule) -> bool {
 
 /// Fetches the descriptor of a service, or returns `None` if the server doesn't implement it.
 async fn describe(service: &str, subchannel: &Arc<Subchannel>) -> Result<Option<ServiceDescriptor>, Status> {
-    // Check the service list first. Python servers return descriptors for every service loaded into the process, even
-    // those they don't serve.
+    // Check the service list first. Python servers (grpcio-reflection 1.86.0) return descriptors for every service
+    // loaded into the process, even those they don't serve.
     if let MessageResponse::ListServicesResponse(list) =
         reflect(MessageRequest::ListServices(String::new()), subchannel).await?
         && !list.service.iter().any(|listed| listed.name == service)
