@@ -1,4 +1,4 @@
-"""Compares the facade's public API with that of the last release. Run by `.ci/slow api`.
+"""Compares the facade's public API with that of the last release. Run by `.ci/slow compatibility/api`.
 
 Fails if something has been removed or changed, unless `tests/releases/api-changes.toml` accepts that.
 """

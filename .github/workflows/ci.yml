@@ -32,15 +32,15 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [api, features, oldest]
+        part: [compatibility/api, compatibility/oldest, lints/features]
     steps:
       - uses: actions/checkout@v5
         with:
-          # `api` needs the commit of the last release.
+          # `compatibility/api` needs the commit of the last release.
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - run: .ci/slow ${{ matrix.suite }}
+      - run: .ci/slow ${{ matrix.part }}
 
   commits:
     if: github.event_name == 'pull_request'

@@ -6,7 +6,7 @@ on:
   workflow_dispatch:
     inputs:
       suites:
-        description: Names from `.ci/slow --list`, separated by spaces. Leave empty to run all suites.
+        description: Suites or parts from `.ci/slow --list`, separated by spaces. Leave empty to run all suites.
         type: string
   workflow_call:
 
@@ -17,7 +17,7 @@ jobs:
   list:
     runs-on: ubuntu-24.04
     outputs:
-      suites: ${{ steps.list.outputs.suites }}
+      parts: ${{ steps.list.outputs.parts }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -27,10 +27,11 @@ jobs:
         env:
           REQUESTED: ${{ github.event.inputs.suites }}
         run: |
-          names=${REQUESTED:-$(.ci/slow --list | cut -d' ' -f1)}
-          suites=$(jq -nc --arg names "$names" '[$names | scan("[a-z-]+")]')
-          echo "suites=$suites" >>"$GITHUB_OUTPUT"
+          read -ra names <<<"$REQUESTED"
+          parts=$(.ci/slow --list "${names[@]}" | awk '/^ / { print $1 }' | jq -Rnc '[inputs] | unique')
+          echo "parts=$parts" >>"$GITHUB_OUTPUT"
 
+  # Each part is a job, because a whole suite such as `faults` can take longer than the time limit.
   slow:
     needs: list
     runs-on: ubuntu-24.04
@@ -38,11 +39,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: ${{ fromJSON(needs.list.outputs.suites) }}
+        part: ${{ fromJSON(needs.list.outputs.parts) }}
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/slow ${{ matrix.suite }}
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/slow ${{ matrix.part }}
