@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Helpers shared by `.ci/run` and `.ci/slow`: progress output and on-demand tool installation.
 
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never} RUST_BACKTRACE=1
@@ -41,6 +42,17 @@ conda_tool() {
   command -v micromamba >/dev/null || return 1
   micromamba create --quiet --yes --prefix "$tools/conda/$1" --channel conda-forge "$1=$2" >/dev/null || return 1
   mkdir -p "$tools/bin" && ln -sf "$tools/conda/$1/bin/$1" "$tools/bin"
+}
+
+# npm_tool COMMAND VERSION: installs that version of a program from npm. Fails if that is not possible, or if it doesn't run.
+npm_tool() {
+  local prefix=$tools/npm/$1-$2
+  if [ ! -x "$prefix/node_modules/.bin/$1" ]; then
+    system_tool npm npm || return 1
+    npm install --silent --ignore-scripts --prefix "$prefix" "$1@$2" || return 1
+  fi
+  PATH=$prefix/node_modules/.bin:$PATH
+  "$1" --version >/dev/null
 }
 
 # network_tools: installs what the network fault tests need. Fails if that is not possible.
