@@ -19,7 +19,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{SinkExt as _, StreamExt as _, TryStreamExt as _, future::join_all};
 use outpost::{ConfigSources, Node};
-use outpost_identity::mutual;
+use outpost_credentials::mutual;
 use outpost_tests::{
     authority::{Authority, Files},
     measure::{Echo, LoadStats, Process, ask, drive, echo_app, load, runtime},

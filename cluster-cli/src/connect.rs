@@ -9,7 +9,7 @@ use std::{
 };
 
 use hyper_util::rt::TokioIo;
-use outpost_identity::{
+use outpost_credentials::{
     mutual::{self, Credentials, CredentialsPart},
     secret::ClusterSecret,
     token::Token,
@@ -82,7 +82,7 @@ struct AdminTls {
 #[derive(Debug, Clone)]
 enum ExpectedPeer {
     /// A node in the same cluster as the operator's certificate.
-    SameClusterAs(outpost_identity::Identity),
+    SameClusterAs(outpost_credentials::Identity),
     /// A node in the cluster with the given name.
     InCluster(String),
 }

@@ -47,7 +47,7 @@ use flags::NodeFlags;
 use fleet::{Fleet, FleetAction, FleetEvent};
 use futures_util::{Stream, StreamExt as _};
 use lines::LinePrefix;
-use outpost_database::local::DevServer;
+use outpost_migrate::local::DevServer;
 use overrides::Overrides;
 use ports::PortBlock;
 use probe::Probe;

@@ -2,7 +2,7 @@
 
 use std::{env, fs, path::Path};
 
-use outpost_identity::{Role, is_segment, secret::ClusterSecret};
+use outpost_credentials::{Role, is_segment, secret::ClusterSecret};
 
 use crate::{args::secret::SecretCommand, error::CliError, files, output::Output};
 

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use outpost_identity::token::Token;
+use outpost_credentials::token::Token;
 use serde_json::json;
 
 use crate::{

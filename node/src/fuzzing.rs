@@ -14,7 +14,7 @@ use outpost_call::{
     link::frame,
 };
 use outpost_core::config::{ConfigSources, Configuration, HumanDuration, JwtSettings, TokenAlgorithm};
-use outpost_identity::{Identity, gossip::GossipKey, mutual::Credentials};
+use outpost_credentials::{Identity, gossip::GossipKey, mutual::Credentials};
 use outpost_placement::{
     document::{self, Format},
     state::{Proposal, State},

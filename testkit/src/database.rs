@@ -2,7 +2,7 @@
 
 use std::{env, path::PathBuf, thread, time::Duration};
 
-use outpost_database::{
+use outpost_migrate::{
     local::DevServer,
     project::{ProjectFileError, database_url, sqlx_config},
     text::{describe, run},

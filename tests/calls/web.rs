@@ -369,7 +369,7 @@ async fn removing_a_client_ca_closes_tls_pages_and_sockets() {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes()).unwrap()).unwrap();
     let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
-    let client = ClientConfig::builder_with_provider(outpost_identity::crypto::provider());
+    let client = ClientConfig::builder_with_provider(outpost_credentials::crypto::provider());
     let client = client.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
     let client = client.with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap()).unwrap();
     let connector = TlsConnector::from(Arc::new(client));

@@ -7,7 +7,7 @@ mod networks;
 
 use std::time::Duration;
 
-use outpost_identity::secret::ClusterSecret;
+use outpost_credentials::secret::ClusterSecret;
 use outpost_proto::admin::v1::{
     Cluster, DeliveriesRequest, DescribeRequest, RunJobRequest, ScaleRequest, SplitRequest,
 };

@@ -4,7 +4,7 @@
 use std::{fs, sync::Arc};
 
 use outpost::ConfigSources;
-use outpost_identity::token::{PREFIX, Token};
+use outpost_credentials::token::{PREFIX, Token};
 use outpost_proto::admin::v1::{DescribeRequest, RemoveNodeRequest, admin_client::AdminClient};
 use outpost_tests::{
     cluster::connection,

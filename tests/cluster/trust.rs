@@ -3,7 +3,7 @@
 use std::{fs, net::SocketAddr, sync::Arc, time::Duration};
 
 use outpost::{ConfigSources, StartError};
-use outpost_identity::{Identity, Role, mutual::Credentials, secret::ClusterSecret, token::Token};
+use outpost_credentials::{Identity, Role, mutual::Credentials, secret::ClusterSecret, token::Token};
 use outpost_proto::{
     admin::v1::{
         ApplyRequest, AuditRequest, AuditResponse, Cluster, CordonRequest, DescribeRequest, DrainRequest, MoveRequest,

@@ -8,7 +8,7 @@ home=$(mktemp -d)
 trap 'rm -rf "$home"' EXIT
 cd "$root"
 
-dirs=(database identity json proto proto/codegen placement node node/crates/* cluster-cli testkit)
+dirs=(proto proto/codegen node node/crates/* cluster-cli testkit)
 name() { sed -n '0,/^name = /s/^name = "\(.*\)"/\1/p' "$root/$1/Cargo.toml"; }
 packages=()
 for dir in "${dirs[@]}"; do packages+=(--package "$(name "$dir")"); done

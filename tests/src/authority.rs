@@ -11,7 +11,7 @@ use std::{
 };
 
 use hyper_util::rt::TokioIo;
-use outpost_identity::{
+use outpost_credentials::{
     Role, crypto,
     mutual::{self, Credentials},
     secret::ClusterSecret,

@@ -66,7 +66,7 @@ fn pure_cores_do_no_io() {
     ]
     .map(str::to_owned)
     .to_vec();
-    for dir in ["placement/", "json/src/", "cluster-cli/src/traffic/"] {
+    for dir in ["node/crates/placement/", "node/crates/json/src/", "cluster-cli/src/traffic/"] {
         let before = files.len();
         files.extend(self::files(&[".rs"]).into_iter().filter(|file| file.starts_with(dir)));
         assert!(files.len() > before, "no source files found in {dir}");
@@ -114,8 +114,7 @@ fn dev_log_filter_names_every_crate_of_the_node() {
     let flags = read("cluster-cli/src/dev/flags.rs");
     for entry in fs::read_dir(root().join("node/crates")).unwrap() {
         let name = entry.unwrap().file_name();
-        // Macros only run in the compiler.
-        if name == "macros" {
+        if !read(&format!("node/crates/{}/Cargo.toml", name.display())).contains("\ntracing = ") {
             continue;
         }
         let directive = format!("outpost_{}=warn", name.display());
@@ -134,7 +133,7 @@ fn cluster_cli_does_not_depend_on_the_node() {
 
 #[test]
 fn placement_depends_on_no_runtime_and_no_random_source() {
-    let manifest = read("placement/Cargo.toml");
+    let manifest = read("node/crates/placement/Cargo.toml");
     let dependencies = manifest.split("[dev-dependencies]").next().unwrap();
     for line in dependencies.lines() {
         assert!(!["tokio", "tonic", "rand"].iter().any(|name| line.starts_with(name)), "{line}");
@@ -343,9 +342,8 @@ fn doc_comments_begin_with_their_subject() {
         "What", "Who", "Whom", "It", "One", "Ones", "Of", "As", "Those", "That", "These", "Or", "And", "But", "So",
         "See", "...",
     ];
-    let sources = files(&[".rs"]).into_iter().filter(|file| {
-        ["node/", "database/", "identity/", "json/", "placement/", "proto/src"].iter().any(|it| file.starts_with(it))
-    });
+    let sources =
+        files(&[".rs"]).into_iter().filter(|file| ["node/", "proto/src"].iter().any(|it| file.starts_with(it)));
     let mut all = 0;
     let mut without = Vec::new();
     for file in sources {

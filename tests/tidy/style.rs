@@ -127,8 +127,10 @@ fn no_dense_lines() {
 
 #[test]
 fn only_transition_tables_are_long_functions() {
-    const TABLES: [(&str, &str); 2] =
-        [("placement/src/migration.rs", "on_event"), ("placement/src/migration.rs", "reconcile")];
+    const TABLES: [(&str, &str); 2] = [
+        ("node/crates/placement/src/migration.rs", "on_event"),
+        ("node/crates/placement/src/migration.rs", "reconcile"),
+    ];
     let mut wrong = Vec::new();
     let mut long_tables = 0;
     for file in files(&[".rs"]) {
@@ -152,7 +154,7 @@ fn type_names_are_unique_within_a_layer() {
     // `disabled.rs` files contain stubs that mirror the types of a disabled feature.
     for file in files(&[".rs"]).into_iter().filter(|file| !file.contains("/tests") && !file.ends_with("/disabled.rs")) {
         let layer = match file.split(['/', '.']).collect::<Vec<_>>()[..] {
-            ["node", "src", layer, ..] | [layer @ ("placement" | "json"), "src", ..] => layer.to_owned(),
+            ["node", "src", layer, ..] => layer.to_owned(),
             ["node", "crates", name, "src", layer, ..] if LAYERED_CRATES.contains(&name) => format!("{name}/{layer}"),
             ["node", "crates", name, "src", ..] => format!("crates/{name}"),
             _ => continue,

@@ -20,16 +20,13 @@ use std::{
     time::Duration,
 };
 
-use declarations::{Declarations, DeclaredMigrations};
-use outpost_database::{
+use outpost_credentials::secret::ClusterSecret;
+use outpost_migrate::{
+    MigrationError, MigrationRun, MigrationSet,
     local::DevServer,
-    migrate::{MigrationError, MigrationRun, MigrationSet},
     project::{database_url, sqlx_config},
     text::connect,
 };
-use outpost_identity::secret::ClusterSecret;
-use owner::OwnerCheck;
-use query_cache::{CacheInputs, QueryCache};
 use sqlx::{
     Connection as _,
     migrate::{Migration, Migrator, ResolveWith},
@@ -39,6 +36,9 @@ use tokio::process::Command;
 
 use super::{notes::Notes, settings::NodeSettings, workspace::ProgramPackage};
 use crate::error::dev::DevError;
+use declarations::{Declarations, DeclaredMigrations};
+use owner::OwnerCheck;
+use query_cache::{CacheInputs, QueryCache};
 
 /// How long a migration waits for the nodes to release its tables.
 const LOCK_WAIT: Duration = Duration::from_secs(30);

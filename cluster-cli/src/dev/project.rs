@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use outpost_database::local::DevServer;
+use outpost_migrate::local::DevServer;
 use serde::Deserialize;
 use walkdir::{DirEntry, WalkDir};
 

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use outpost_identity::secret::ClusterSecret;
+use outpost_credentials::secret::ClusterSecret;
 
 use crate::{error::dev::DevError, files};
 

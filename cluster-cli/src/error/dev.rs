@@ -2,8 +2,8 @@
 
 use std::{io, net::SocketAddr, path::PathBuf};
 
-use outpost_database::{local::LocalServerError, migrate::MigrationError, project::ProjectFileError, text::describe};
-use outpost_identity::owner::OwnerError;
+use outpost_credentials::owner::OwnerError;
+use outpost_migrate::{MigrationError, local::LocalServerError, project::ProjectFileError, text::describe};
 
 use crate::exit;
 

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, path::Path, process::Stdio};
 
 use crate::tool::{CliOutput, TIMEOUT, outpost, output, send};
 use outpost::{ConfigSources, Node};
-use outpost_identity::token::Token;
+use outpost_credentials::token::Token;
 use outpost_tests::authority::{Authority, Kind, SECRET};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
@@ -487,7 +487,7 @@ async fn secret_file_is_private_and_never_overwritten() {
     let generate = async || output(outpost(&arguments).spawn().unwrap()).await;
     assert_eq!(generate().await.ok(), "");
     let written = std::fs::read_to_string(&path).unwrap();
-    outpost_identity::secret::ClusterSecret::parse(&written).unwrap();
+    outpost_credentials::secret::ClusterSecret::parse(&written).unwrap();
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     assert!(generate().await.failed(2).contains("never overwritten"));
     assert_eq!(std::fs::read_to_string(&path).unwrap(), written);

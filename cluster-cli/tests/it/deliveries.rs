@@ -10,7 +10,7 @@ use auctions::{
     v1::{AuctionHandle, BidRequest, auction_server::AuctionCall},
 };
 use outpost::{App, BoxError, ConfigSources, Context, JobQueue, Module, RestartPolicy};
-use outpost_identity::token::Token;
+use outpost_credentials::token::Token;
 use serde_json::Value;
 
 use crate::{cli::Shop, fake::FakeCluster};

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use outpost_identity::{Role, secret::ClusterSecret};
+use outpost_credentials::{Role, secret::ClusterSecret};
 use outpost_proto::admin::v1::{Cluster, MoveRequest, WatchRequest, admin_client::AdminClient};
 use outpost_testkit::{until, within};
 use outpost_tests::{

@@ -3,13 +3,13 @@
 //! This is stricter than a node, since the program's settings may not all be known before the build. It examines every
 //! store in the database unless `store.schema` is set, and trusts one without a secret only while it has no nodes.
 
-use outpost_database::{
-    migrate::releases::LeaseHolders,
-    text::{identifier, location, run},
-};
-use outpost_identity::{
+use outpost_credentials::{
     owner::{check_name, check_secret},
     secret::ClusterSecret,
+};
+use outpost_migrate::{
+    releases::LeaseHolders,
+    text::{identifier, location, run},
 };
 use sqlx::{PgConnection, Row as _, postgres::PgConnectOptions};
 

@@ -12,7 +12,7 @@ use std::{
 };
 
 use data_encoding::HEXLOWER;
-use outpost_database::{migrate::releases::CheckedQuery, project::sqlx_config, text::server_error};
+use outpost_migrate::{project::sqlx_config, releases::CheckedQuery, text::server_error};
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 use sqlx::{AssertSqlSafe, Describe, Executor as _, PgConnection, Postgres, SqlSafeStr as _};

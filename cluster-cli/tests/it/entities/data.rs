@@ -7,7 +7,7 @@ use std::{
 };
 
 use outpost::{App, Collection, ConfigSources, Entity, Index, Versions};
-use outpost_identity::token::Token;
+use outpost_credentials::token::Token;
 use outpost_proto::admin::v1::{
     PutEntitiesRequest, StoredCollection, StoredEntity, StoredRow, admin_client::AdminClient,
 };

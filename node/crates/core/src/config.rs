@@ -23,7 +23,7 @@ mod units;
 
 use std::{any::Any, collections::BTreeMap, fmt, path::PathBuf};
 
-use outpost_identity::secret::ClusterSecret;
+use outpost_credentials::secret::ClusterSecret;
 use outpost_json::UnknownNames;
 use outpost_placement::Override;
 use outpost_proto::id::NodeId;

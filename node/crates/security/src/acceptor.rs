@@ -3,7 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use outpost_core::config::{ClientCertificates, TlsSettings};
-use outpost_identity::{
+use outpost_credentials::{
     Role,
     mutual::{self, Credentials},
 };

@@ -3,7 +3,7 @@
 use std::{fmt, future::pending, sync::Arc, time::Duration};
 
 use outpost_core::machine::clock;
-use outpost_identity::mutual::{self, Credentials};
+use outpost_credentials::mutual::{self, Credentials};
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},

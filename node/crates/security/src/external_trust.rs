@@ -11,7 +11,7 @@ use outpost_core::{
     config::ExternalSettings,
     machine::{TcpStream, disk},
 };
-use outpost_identity::crypto;
+use outpost_credentials::crypto;
 use outpost_proto::external::Address;
 use tokio_rustls::{
     TlsConnector,

@@ -33,7 +33,7 @@ use chacha20poly1305::{
 };
 use indexmap::IndexMap;
 use outpost_core::debug_fields;
-use outpost_identity::gossip::{GossipKey, KeyId};
+use outpost_credentials::gossip::{GossipKey, KeyId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

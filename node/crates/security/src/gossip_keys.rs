@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use outpost_identity::gossip::GossipKey;
+use outpost_credentials::gossip::GossipKey;
 
 use crate::gossip_crypto::{Ciphers, DatagramStats};
 

@@ -10,7 +10,7 @@
 //! A node derives its CA and certificate from `cluster.secret`, unless `[trust]` names the files of the user's own CA.
 //! In that case the derived CA is not trusted, so the secret grants no access to the cluster port or the admin API.
 //!
-//! Each node certificate contains the node's identity (see `outpost_identity::Identity`). The connecting side checks
+//! Each node certificate contains the node's identity (see `outpost_credentials::Identity`). The connecting side checks
 //! that it reached the node it intended to, and the accepting side checks that the peer belongs to the same cluster.
 //!
 //! **Invariant:** when TLS is enabled, a node only exchanges data with peers whose certificates were signed by one of

@@ -7,7 +7,7 @@ use outpost_core::{
     config::Settings,
     machine::{NetworkSwitch, TcpStream, clock},
 };
-use outpost_identity::{
+use outpost_credentials::{
     Identity, Role,
     mutual::{self, Credentials},
     secret::{self, ClusterSecret},

@@ -18,7 +18,7 @@ use std::{
     fmt,
 };
 
-use outpost_identity::{
+use outpost_credentials::{
     is_segment,
     token::{PREFIX, ParseTokenHashError, Token, TokenHash},
 };

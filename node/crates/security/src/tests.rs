@@ -6,7 +6,7 @@ use std::{
 };
 
 use outpost_core::machine::TcpListener;
-use outpost_identity::{Identity, gossip::GossipKey, mutual};
+use outpost_credentials::{Identity, gossip::GossipKey, mutual};
 use outpost_proto::id::{NodeId, Timestamp};
 use rcgen::{CertificateParams, DnType, KeyPair, SanType};
 use tokio::{

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use outpost_core::machine::clock;
-use outpost_identity::{
+use outpost_credentials::{
     crypto,
     mutual::{self, ClientVerifier, Credentials, CredentialsPart},
 };

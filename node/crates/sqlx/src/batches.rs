@@ -8,7 +8,7 @@
 use std::{ops::Range, time::Duration};
 
 use futures_util::FutureExt as _;
-use outpost_database::text::run;
+use outpost_migrate::text::run;
 use sqlx::{Connection as _, PgConnection};
 use tokio::{
     runtime::{Handle, RuntimeFlavor},

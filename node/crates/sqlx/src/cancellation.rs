@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use outpost_database::text::{literal, run, server_error};
+use outpost_migrate::text::{literal, run, server_error};
 use sqlx::{Connection as _, PgConnection, PgPool, Postgres, Row as _, pool::PoolConnection};
 use tokio::{runtime::Handle, time::timeout};
 

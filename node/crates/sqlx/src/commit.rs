@@ -8,7 +8,7 @@
 //! message cannot have parameters, and its text ends up in logs. That is why any data is sent ahead of it.
 
 use outpost_core::config::SchemaName;
-use outpost_database::text::run;
+use outpost_migrate::text::run;
 use outpost_module::messages::Messages;
 use sqlx::{AssertSqlSafe, PgConnection, Row as _};
 

@@ -8,11 +8,9 @@ use std::{
 
 use outpost_call::supervision::{Problem, Supervisor};
 use outpost_core::config::{SchemaName, Settings};
-use outpost_database::{
-    migrate::{
-        MigrationEvent, MigrationRun, MigrationSet, find_broken,
-        releases::{self, CheckedQuery, ReleaseProcess},
-    },
+use outpost_migrate::{
+    MigrationEvent, MigrationRun, MigrationSet, find_broken,
+    releases::{self, CheckedQuery, ReleaseProcess},
     text::{code, connect, run},
 };
 use outpost_postgres::PrimaryFollower;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use data_encoding::HEXLOWER;
 use outpost_call::context::{deadline, error::CallError};
 use outpost_core::machine::clock;
-use outpost_database::text::{code, literal};
+use outpost_migrate::text::{code, literal};
 use outpost_store::entry::{EntryId, EntryUpdate, OutboxReport};
 use sqlx::AssertSqlSafe;
 use tokio::time::{Instant, timeout_at};

@@ -3,8 +3,8 @@
 use std::error::Error;
 
 use outpost_call::context::refusal::RefusalType;
-use outpost_database::{
-    migrate::MigrationError,
+use outpost_migrate::{
+    MigrationError,
     text::{code, describe, remedy, server_error},
 };
 use outpost_module::StartError;

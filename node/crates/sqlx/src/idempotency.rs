@@ -15,7 +15,7 @@ use outpost_call::context::{
     web::error_page as web,
 };
 use outpost_core::machine::clock;
-use outpost_database::text::code;
+use outpost_migrate::text::code;
 use outpost_module::canonical;
 use outpost_proto::shard::AsKey;
 use serde::{Serialize, de::DeserializeOwned};

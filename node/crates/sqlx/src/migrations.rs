@@ -1,6 +1,6 @@
 //! The [`Migrations`] of an application or a module.
 
-use outpost_database::migrate::releases::CheckedQuery;
+use outpost_migrate::releases::CheckedQuery;
 use sqlx::migrate::Migrator;
 
 /// A directory of sqlx migrations, along with the checked queries that the next release's migrations must not break.

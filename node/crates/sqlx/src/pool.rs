@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use outpost_database::text::{describe, location};
+use outpost_migrate::text::{describe, location};
 use outpost_postgres::{LocatedPrimary, PrimaryFollower};
 use parking_lot::Mutex;
 use sqlx::{

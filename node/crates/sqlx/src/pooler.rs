@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outpost_database::text::{code, connect, location, run};
+use outpost_migrate::text::{code, connect, location, run};
 use sqlx::{Connection as _, PgConnection, postgres::PgConnectOptions};
 use tokio::time::timeout;
 

@@ -5,7 +5,7 @@
 //! tables, so the policy never applies to it.
 
 use outpost_core::config::SchemaName;
-use outpost_database::text::{code, describe, literal, run};
+use outpost_migrate::text::{code, describe, literal, run};
 use serde_json::json;
 use sqlx::{PgConnection, Row as _, postgres::PgConnectOptions};
 

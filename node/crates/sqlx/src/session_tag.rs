@@ -4,7 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use outpost_database::text::{literal, run};
+use outpost_migrate::text::{literal, run};
 use sqlx::{ConnectOptions as _, Connection as _, postgres::PgConnectOptions};
 use tokio::time::timeout;
 

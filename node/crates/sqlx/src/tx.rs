@@ -10,7 +10,7 @@ use std::{
 use futures_util::future::{BoxFuture, OptionFuture};
 use outpost_call::context::open_transactions::OpenTransaction;
 use outpost_core::{config::SchemaName, debug_fields};
-use outpost_database::text::server_error;
+use outpost_migrate::text::server_error;
 use outpost_module::messages::{DbTransaction, Messages, Ordered};
 use outpost_postgres::PrimaryFollower;
 use outpost_proto::shard::{AsKey, Key};

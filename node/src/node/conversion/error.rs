@@ -2,7 +2,7 @@
 
 use std::{io, path::PathBuf};
 
-use outpost_identity::owner::OwnerError;
+use outpost_credentials::owner::OwnerError;
 use outpost_store::engine::StoreError;
 
 const GUIDE: &str = "see \"Upgrading from 0.2\" in docs/upgrades.md";

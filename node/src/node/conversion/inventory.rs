@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use outpost_cluster::log::LogOptions;
-use outpost_identity::owner::OwnerError;
+use outpost_credentials::owner::OwnerError;
 use outpost_store::{engine::StoreValue, placement_log::StoreOwner};
 
 use super::{

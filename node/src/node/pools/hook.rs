@@ -112,7 +112,7 @@ async fn call(settings: &PoolSettings, hosts: u16) -> Result<(), HookError> {
     if let Some(name) = &settings.deployment {
         use kube::api::{Api, Patch, PatchParams};
         // kube only uses the process-wide default provider.
-        outpost_identity::crypto::install_default();
+        outpost_credentials::crypto::install_default();
         let client = kube::Client::try_default().await.map_err(|error| HookError::Connect(Box::new(error)))?;
         let api = Api::<k8s_openapi::api::apps::v1::Deployment>::default_namespaced(client);
         let patch = Patch::Merge(serde_json::json!({"spec": {"replicas": hosts}}));

@@ -73,7 +73,7 @@ impl OtelEnv<'_> {
     fn tls(self) -> Result<ClientTlsConfig, ExportError> {
         // tonic cannot be given a provider. It uses the process-wide default if there is one, and ring otherwise.
         if cfg!(feature = "aws-lc") {
-            outpost_identity::crypto::install_default();
+            outpost_credentials::crypto::install_default();
         }
         // The exporter has no root certificates by default, so fall back to the system's.
         let tls = match self.file("CERTIFICATE")? {

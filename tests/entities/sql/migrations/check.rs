@@ -1,7 +1,7 @@
 //! Tests that a migration is refused if and only if it breaks a checked query of the running release.
 
 use futures_util::future::join_all;
-use outpost_database::migrate::{MigrationEvent, MigrationRun, MigrationSet, find_broken, releases::CheckedQuery};
+use outpost_migrate::{MigrationEvent, MigrationRun, MigrationSet, find_broken, releases::CheckedQuery};
 use serde_json::json;
 
 use super::*;

@@ -8,7 +8,7 @@ use std::{
 
 use http::Uri;
 use outpost_core::machine::disk;
-use outpost_identity::crypto;
+use outpost_credentials::crypto;
 use ureq::{
     Agent,
     tls::{Certificate, RootCerts, TlsConfig},

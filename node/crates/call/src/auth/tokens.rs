@@ -18,7 +18,7 @@ use std::{
 use data_encoding::BASE64URL_NOPAD;
 use lru::LruCache;
 use outpost_core::config::{JwtSettings, TokenAlgorithm};
-use outpost_identity::crypto::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
+use outpost_credentials::crypto::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use outpost_json::from_base64;
 use parking_lot::Mutex;
 use serde::{

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outpost_identity::gossip::GossipKey;
+use outpost_credentials::gossip::GossipKey;
 use outpost_proto::id::Epoch;
 use tokio::{
     net::UdpSocket,

@@ -6,7 +6,7 @@ use outpost_core::{
     machine::{ClusterClock, ReadLease, clock},
     util::Opaque,
 };
-use outpost_identity::{
+use outpost_credentials::{
     owner::{OwnerError, check_name, check_secret},
     secret::ClusterSecret,
 };

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use outpost_identity::secret::ClusterSecret;
+use outpost_credentials::secret::ClusterSecret;
 use tracing_subscriber::filter::LevelFilter;
 
 use super::{AuthSettings, ClientCertificates, ClusterSettings, IngressSettings, Settings, TrustSettings};

@@ -6,7 +6,7 @@
 //! column's value, and deleting the row removes it.
 //!
 //! List elements have no stable path, and an opaque value can change variants undetected, so unknown fields inside them
-//! are not preserved. Instead, `placement/src/schema.rs` and [`check_sample`] reject any rollout that would add such a
+//! are not preserved. Instead, `node/crates/placement/src/schema.rs` and [`check_sample`] reject any rollout that would add such a
 //! field. This module performs no I/O.
 //!
 //! Matching list elements by position or content instead could silently attach fields to the wrong element.

@@ -3,7 +3,7 @@
 use std::{io, net::SocketAddr, sync::Arc};
 
 use outpost_core::machine::{disk, net::TcpStream};
-use outpost_identity::postgres::{PostgresVerifier, Verification};
+use outpost_credentials::postgres::{PostgresVerifier, Verification};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     sync::Mutex,

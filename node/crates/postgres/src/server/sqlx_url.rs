@@ -3,7 +3,7 @@
 use std::{os::unix::ffi::OsStrExt as _, path::Path};
 
 use outpost_core::config::Secret;
-use outpost_identity::postgres::Verification;
+use outpost_credentials::postgres::Verification;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use tokio_postgres::Config;
 

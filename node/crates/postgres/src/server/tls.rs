@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use outpost_identity::{
+use outpost_credentials::{
     crypto,
     postgres::{PostgresVerifier, Verification},
 };

@@ -20,7 +20,7 @@ use outpost_call::{
     host::{bulkhead::executor::Executor, local::GrpcService},
 };
 use outpost_core::{BoxError, machine::Threads, util::LogThrottle};
-use outpost_identity::Role;
+use outpost_credentials::Role;
 use outpost_proto::id::ModuleName;
 use outpost_security::{
     Operator, OperatorAdmission, OperatorDenial, Peer,

@@ -1,4 +1,4 @@
-use outpost_identity::postgres::Verification;
+use outpost_credentials::postgres::Verification;
 
 use super::*;
 

@@ -52,12 +52,12 @@ const ED25519_PKCS8_PREFIX: [u8; 16] =
 /// # Examples
 ///
 /// ```
-/// use outpost_identity::secret::ClusterSecret;
+/// use outpost_credentials::secret::ClusterSecret;
 ///
 /// let secret = ClusterSecret::parse("5f0c9a7e41d2b8366e1a90c4f7d35b28")?;
 /// assert!(secret.accepts(secret.id()));
 /// assert!(ClusterSecret::parse("changeme").is_err());
-/// # Ok::<_, outpost_identity::secret::ParseSecretError>(())
+/// # Ok::<_, outpost_credentials::secret::ParseSecretError>(())
 /// ```
 #[derive(Clone)]
 pub struct ClusterSecret(Vec<DerivedKeys>);

@@ -15,7 +15,7 @@ use crate::{
     writer::WriteOptions,
 };
 
-const PROTOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/proto");
+const PROTOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/proto");
 
 fn descriptors(dir: &std::path::Path, file: &str) -> Vec<u8> {
     let mut compiler = protox::Compiler::new([dir, PROTOS.as_ref()]).unwrap();
@@ -322,7 +322,7 @@ fn openapi_includes_comments_and_only_unary_operations() {
 
 #[test]
 fn openapi_lists_idempotency_key_for_mutating_entity_methods() {
-    let options = concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/proto");
+    let options = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../proto/proto");
     let mut compiler = protox::Compiler::new([PROTOS, options]).unwrap();
     let set = compiler.include_imports(true).open_file("keyed/v1/keyed.proto").unwrap().encode_file_descriptor_set();
     let services = [("keyed.v1.Counter".to_owned(), &*set), ("keyed.v1.Visits".to_owned(), &*set)];

@@ -8,8 +8,10 @@ use sqlx::{
     migrate::{Migrate as _, MigrateError, Migration},
 };
 
-use super::{MigrationError, MigrationSet, syntax};
-use crate::text::{identifier, literal, run};
+use crate::{
+    MigrationError, MigrationSet, syntax,
+    text::{identifier, literal, run},
+};
 
 /// A migration, along with the set that it belongs to.
 pub(super) struct SetMigration<'a> {

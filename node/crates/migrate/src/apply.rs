@@ -16,14 +16,14 @@ use sqlx::{
 };
 use tokio::time::Instant;
 
-use super::{
+use crate::{
     MigrationError, MigrationEvent, MigrationRun,
     check::QueryCheck,
     contention::{LockContention, is_lock_error},
     history::SetMigration,
     syntax::{self, ScriptPart},
+    text::{code, connect, describe, identifier, literal, run, server_error},
 };
-use crate::text::{code, connect, describe, identifier, literal, run, server_error};
 
 /// How long a transaction keeps its locks if this process freezes.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);

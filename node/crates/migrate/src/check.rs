@@ -9,13 +9,15 @@ mod shape;
 
 use std::{collections::BTreeSet, fmt::Write as _};
 
+use sqlx::{Connection as _, PgConnection};
+
+use crate::{
+    releases::{CheckedQuery, RunningReleases},
+    text::run,
+};
 use catalog::Catalog;
 use compare::Breakage;
 use shape::QueryShape;
-use sqlx::{Connection as _, PgConnection};
-
-use super::releases::{CheckedQuery, RunningReleases};
-use crate::text::run;
 
 /// Maximum number of broken queries in an error.
 const MAX_LISTED: usize = 5;

@@ -10,10 +10,8 @@ use sqlx::{
 
 use super::catalog::{Catalog, SqlType, TableColumn};
 use crate::{
-    migrate::{
-        contention::is_lock_error,
-        syntax::{self, Insert},
-    },
+    contention::is_lock_error,
+    syntax::{self, Insert},
     text::{code, describe, run},
 };
 

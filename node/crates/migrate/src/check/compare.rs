@@ -9,7 +9,7 @@ use super::{
     catalog::SqlType,
     shape::{QueryShape, ResultColumn},
 };
-use crate::migrate::releases::CheckedQuery;
+use crate::releases::CheckedQuery;
 
 /// Changes of type that a decoder doesn't notice unless it looks at the type. sqlx's sessions are in UTC.
 const SAME_ENCODING: [(&str, &str); 5] =

@@ -6,29 +6,18 @@
 //!
 //! **Invariant (INV-18):** a transactional migration doesn't commit if it breaks a checked query of a running release.
 
-mod apply;
-mod check;
-mod contention;
-mod error;
-mod event;
-mod history;
-mod lock;
-pub mod releases;
-mod syntax;
-
 use std::{collections::BTreeSet, time::Duration};
 
 use sqlx::{Connection as _, migrate::Migrator, postgres::PgConnectOptions};
 
-use check::QueryCheck;
-pub use check::find_broken;
-pub use error::MigrationError;
-pub use event::MigrationEvent;
-use history::SetMigration;
-use lock::MigrationLock;
-use releases::{LeaseHolders, RunningReleases};
-
-use crate::text::{connect, describe};
+use crate::{
+    MigrationError, MigrationEvent, apply,
+    check::QueryCheck,
+    history::{self, SetMigration},
+    lock::MigrationLock,
+    releases::{LeaseHolders, RunningReleases},
+    text::{connect, describe},
+};
 
 /// The migrations of one directory.
 #[derive(Debug, Clone, Copy)]

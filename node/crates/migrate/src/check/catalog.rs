@@ -5,7 +5,7 @@ use std::{collections::HashMap, fmt, sync::Arc};
 use sqlx::{PgConnection, Row as _, postgres::types::Oid};
 
 use crate::{
-    migrate::syntax,
+    syntax,
     text::{literal, run},
 };
 

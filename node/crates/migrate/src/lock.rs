@@ -8,8 +8,7 @@ use std::time::Duration;
 use sqlx::{Connection as _, PgConnection, Row as _};
 use tokio::time::{sleep, timeout};
 
-use super::MigrationEvent;
-use crate::text::run;
+use crate::{MigrationEvent, text::run};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
