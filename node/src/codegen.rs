@@ -5,7 +5,7 @@
 
 pub use bytes::Bytes;
 pub use inventory;
-pub use outpost_call::call::receivers::HasMethod;
+pub use outpost_call::routing::receivers::HasMethod;
 pub use outpost_proto::v1::Reply as ReplyMessage;
 pub use serde;
 
@@ -13,7 +13,6 @@ pub use serde;
 pub type CallResult<T> = Result<tonic::Response<T>, tonic::Status>;
 
 pub use outpost_call::{
-    call::route::{Route, box_stream},
     context::{
         descriptors::ServiceDescriptors,
         direct_response::{BoxStream, CallFuture},
@@ -25,6 +24,7 @@ pub use outpost_call::{
         },
         local::Direct,
     },
+    routing::route::{Route, box_stream},
 };
 pub use outpost_entity::{EntityServer, EntityService, GeneratedServers, KeyedService, read_entity, write_entity};
 pub use outpost_json::generated as json;

@@ -10,8 +10,8 @@ use std::net::SocketAddr;
 
 use outpost_call::{
     auth::{caller_policy::AuthPolicy, client::ClientIdentity, tokens::JwtValidator},
-    call::fast_path::serving::MuxRequest,
     link::frame,
+    routing::fast_path::serving::MuxRequest,
 };
 use outpost_core::config::{ConfigSources, Configuration, HumanDuration, JwtSettings, TokenAlgorithm};
 use outpost_credentials::{Identity, gossip::GossipKey, mutual::Credentials};

@@ -119,15 +119,14 @@ pub use module::Module;
 pub use node::testing;
 pub use node::{App, Node, NodeFailure, StopReport, UnknownServiceError};
 pub use outpost_call::auth::client::{ClientIdentity, Token};
-pub use outpost_call::broadcast::inbox::Gap;
-pub use outpost_call::call::receivers::{Receivers, Receives};
-pub use outpost_call::call::{channel::Channel, handle::Handle, stream::Streaming};
 pub use outpost_call::context::error_marks::{commit_anyway, retry_after};
 pub use outpost_call::context::{caller::Caller, deadline::remaining, trace::Trace, wire::Event};
 pub use outpost_call::observe::{
     app_metrics::Metrics,
     interceptor::{CallInfo, Interceptor},
 };
+pub use outpost_call::routing::receivers::{Receivers, Receives};
+pub use outpost_call::routing::{channel::Channel, handle::Handle, stream::Streaming};
 pub use outpost_core::config::{ConfigSources, Secret};
 pub use outpost_entity::delivery::{
     call::Call,
@@ -141,6 +140,7 @@ pub use outpost_entity::{
 };
 #[cfg(feature = "axum")]
 pub use outpost_live::{Presence, PresenceGuard};
+pub use outpost_module::broadcast::inbox::Gap;
 pub use outpost_module::delivery::{
     cron::{Cron, ParseCronError},
     outcome::Outcome,
@@ -200,15 +200,13 @@ pub mod sql {
 /// Types and middleware for the HTTP router of a [web module](Module::web).
 pub mod web {
     #[cfg(feature = "axum")]
-    pub use outpost_call::context::web::sse::sse;
-    pub use outpost_call::{
-        context::web::{
-            ConnectionInfo,
-            error_page::{Error, Result},
-            route::{Route, RouteLayer, RouteService, routes},
-            scheme::expects_https,
-        },
-        host::web::{Body, WebService},
+    pub use outpost_call::web::sse::sse;
+    pub use outpost_call::web::{
+        ConnectionInfo,
+        error_page::{Error, Result},
+        route::{Route, RouteLayer, RouteService, routes},
+        router::{Body, WebService},
+        scheme::expects_https,
     };
     #[cfg(feature = "axum")]
     pub use outpost_live::Live;

@@ -7,7 +7,6 @@ use futures_util::FutureExt as _;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use outpost_call::{
     auth::callers::{CallPolicy, CallingModule},
-    call::{module::ModuleInfo, slot::Slot, table::ServiceTable},
     context::{
         arrival::ForwardedContext,
         call_path::{CallPath, SealingModules},
@@ -16,6 +15,7 @@ use outpost_call::{
     },
     host::gate::Gate,
     link::frame::{self, EncodedCall},
+    routing::{module::ModuleInfo, slot::Slot, table::ServiceTable},
 };
 use outpost_core::{
     BoxError,

@@ -19,7 +19,7 @@ mod web;
 
 use std::{any::TypeId, fmt::Debug, sync::Arc};
 
-use outpost_call::{call::handle::Handle, context::delivery::RecordedKeys};
+use outpost_call::{context::delivery::RecordedKeys, routing::handle::Handle};
 use outpost_core::debug_fields;
 use outpost_module::{
     Budget, BuiltService, EntityLimits, ErasedFactory, Factory, FactoryInputs, Requirements, ServiceSet, Shards,

@@ -28,18 +28,17 @@ pub(crate) mod trace_export;
 use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::future::LocalBoxFuture;
-use outpost_call::{
-    broadcast::hub::BroadcastHub,
-    call::{channel::Channel, handle::Handle, route::Route, table::ServiceTable},
-};
+use outpost_call::routing::{channel::Channel, handle::Handle, route::Route, table::ServiceTable};
 use outpost_core::{
     config::{Configuration, Settings},
     machine::{Runtimes, Threads},
     util::first_value,
 };
-use outpost_module::{Broadcast, StartError, delivery::running::RunningDeliveries, jobs::runner::JobRunner};
+use outpost_module::{
+    Broadcast, StartError, broadcast::hub::BroadcastHub, delivery::running::RunningDeliveries, jobs::runner::JobRunner,
+};
 use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName, shard::abbreviate};
-use outpost_server::{IngressServer, NodeInfo, NodePhase, SocketTracker, migration::DriverCommand};
+use outpost_server::{IngressServer, NodeInfo, NodePhase, SocketTracker, moves::DriverCommand};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::JoinSet,
@@ -49,9 +48,9 @@ use tokio_util::sync::DropGuard;
 use tonic_health::server::HealthReporter;
 
 use crate::{module::program::Program, node::trace_export::Exporter};
+use cluster::Cluster;
 
 pub use app::App;
-use cluster::Cluster;
 pub use cluster::NodeFailure;
 
 /// A handle to a running node.

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use outpost_call::{
-    call::table::ServiceTable,
     context::{call_path::CallPath, origin::CallOrigin},
+    routing::table::ServiceTable,
 };
 use outpost_cluster::Log;
 use outpost_core::machine::lease_end::LeaseExpiry;

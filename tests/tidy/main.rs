@@ -52,9 +52,9 @@ fn pure_cores_do_no_io() {
         "node/crates/cluster/src/log/clocks/majority.rs",
         "node/crates/cluster/src/log/copy.rs",
         "node/crates/cluster/src/view.rs",
-        "node/crates/call/src/supervision/escalation.rs",
-        "node/crates/call/src/supervision/history.rs",
-        "node/crates/call/src/supervision/stalls.rs",
+        "node/crates/module/src/supervision/escalation.rs",
+        "node/crates/module/src/supervision/history.rs",
+        "node/crates/module/src/supervision/stalls.rs",
         "node/crates/call/src/auth/client.rs",
         "node/crates/security/src/operators.rs",
         "node/crates/call/src/auth/caller_policy.rs",
@@ -99,7 +99,7 @@ fn only_machine_layer_touches_network_disk_and_clocks() {
 
 #[test]
 fn grpc_codes_are_named_only_in_error_rs() {
-    const DIRS: [&str; 4] = ["src/module", "src/migration", "crates/module/src", "crates/cluster/src"];
+    const DIRS: [&str; 4] = ["src/module", "src/moves", "crates/module/src", "crates/cluster/src"];
     for file in files(&[".rs"]) {
         let Some((dir, name)) = file.rsplit_once('/') else { continue };
         if inside_node(&file).is_some() && DIRS.iter().any(|it| dir.ends_with(it)) && name != "error.rs" {

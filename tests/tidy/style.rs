@@ -127,10 +127,8 @@ fn no_dense_lines() {
 
 #[test]
 fn only_transition_tables_are_long_functions() {
-    const TABLES: [(&str, &str); 2] = [
-        ("node/crates/placement/src/migration.rs", "on_event"),
-        ("node/crates/placement/src/migration.rs", "reconcile"),
-    ];
+    const TABLES: [(&str, &str); 2] =
+        [("node/crates/placement/src/moves.rs", "on_event"), ("node/crates/placement/src/moves.rs", "reconcile")];
     let mut wrong = Vec::new();
     let mut long_tables = 0;
     for file in files(&[".rs"]) {

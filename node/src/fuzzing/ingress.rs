@@ -12,10 +12,10 @@ use http::{Uri, Version, header};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use outpost_call::{
-    call::{slot::Slot, table::ServiceTable},
     context::message::{Request, Response},
     host::local::GrpcService,
     link::frame,
+    routing::{slot::Slot, table::ServiceTable},
 };
 use outpost_core::{
     BoxError,

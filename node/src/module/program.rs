@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use outpost_call::call::startup::DependencyGraph;
+use outpost_call::routing::startup::DependencyGraph;
 use outpost_module::{ProgramError, builder_call::ModuleOption, data::StateType, factory::EventType};
 use outpost_placement::{HostingKind, ReplicaCount};
 use outpost_proto::{graph::path, id::ModuleName};

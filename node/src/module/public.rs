@@ -3,10 +3,10 @@
 
 use std::collections::HashMap;
 
-use outpost_call::auth::callers::ServiceMethods;
 use outpost_call::{
-    auth::public_methods::PublicMethods,
-    context::{descriptors, web},
+    auth::{callers::ServiceMethods, public_methods::PublicMethods},
+    context::descriptors,
+    web,
 };
 use outpost_module::{builder_call::ModuleOption, state_factory::StateParameter};
 use outpost_proto::options::{MethodDelivery, deliveries, subscriptions};

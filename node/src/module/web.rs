@@ -1,8 +1,9 @@
 //! Builder methods for web modules and for the routes of other modules.
 
-use outpost_call::{
-    context::web::{self, mount::Mount},
-    host::web::{WebService, local},
+use outpost_call::web::{
+    self,
+    mount::Mount,
+    router::{WebService, local},
 };
 use outpost_core::BoxError;
 use outpost_module::{BuiltService, ErasedFactory, Factory, Requirements, builder_call::ModuleOption};

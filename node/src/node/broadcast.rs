@@ -6,12 +6,12 @@ use std::{
     time::Duration,
 };
 
-use outpost_call::{
+use outpost_call::link::Links;
+use outpost_module::{
     broadcast::{
         follower,
         hub::{BroadcastHub, ConnectAttempt},
     },
-    link::Links,
     supervision::{Problem, Supervisor},
 };
 use outpost_placement::State;

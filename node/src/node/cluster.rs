@@ -19,7 +19,7 @@ use futures_util::FutureExt as _;
 use outpost_cluster::{Lifecycle, Log, Member, Membership, NodeLoad, own_address};
 use outpost_placement::{Command, HostingKind, State};
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
-use outpost_server::{ClusterHandle, Frontend, IngressServer, migration::MoveOffers};
+use outpost_server::{ClusterHandle, Frontend, IngressServer, moves::MoveOffers};
 use tokio::{
     sync::watch,
     task::JoinSet,

@@ -10,9 +10,10 @@ use std::{
 
 use indexmap::IndexMap;
 use outpost_call::{
-    auth::callers::CallPolicy,
-    auth::callers::ServiceMethods,
-    call::{
+    auth::callers::{CallPolicy, ServiceMethods},
+    host::{lag::SchedulerLag, local::TonicService, queue::QueueLimits},
+    link::external::{ExternalModuleSpec, ExternalModules},
+    routing::{
         channel::DeclaredCalls,
         module::{ModuleCallOptions, ModuleInfo},
         shard::key_field::ShardRouter,
@@ -20,10 +21,7 @@ use outpost_call::{
         startup::StartupWaits,
         table::ServiceTable,
     },
-    context::web::mount::Mount,
-    host::{lag::SchedulerLag, local::TonicService, queue::QueueLimits},
-    link::external::{ExternalModuleSpec, ExternalModules},
-    supervision::Supervisor,
+    web::mount::Mount,
 };
 use outpost_core::{
     config::{ModuleValues, Settings},
@@ -33,11 +31,12 @@ use outpost_entity::{ProgramModels, StoreCatalog};
 use outpost_module::{
     SharedValues, StartError, StateFactory,
     delivery::{attempt::DeliveryPolicy, routes::MethodRoutes, running::RunningDeliveries},
+    supervision::Supervisor,
 };
 use outpost_placement::{CollectionSchema, HostingKind, Interface, ModuleDeclaration, Notice};
 use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName, options};
 use outpost_security::{ExternalTrust, Reloadable};
-use outpost_server::{GrpcHealth, ModuleEntry, NodeInfo, Reflection, WebRoute, migration::ModuleRuntime};
+use outpost_server::{GrpcHealth, ModuleEntry, NodeInfo, Reflection, WebRoute, moves::ModuleRuntime};
 use outpost_store::node_store::NodeStore;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, mpsc};

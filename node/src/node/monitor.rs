@@ -12,19 +12,21 @@ use std::{
 use futures_util::FutureExt as _;
 use indexmap::IndexMap;
 use outpost_call::{
-    call::table::ServiceTable,
     context::marks::{self, PollSite},
+    executor::Standby,
     host::lag::SchedulerLag,
-    supervision::{Incident, LeaseWatch, Problem, RejectionWatch, SAMPLE_INTERVAL, Stall, StallDetector, Supervisor},
+    routing::table::ServiceTable,
 };
 use outpost_cluster::{LeaderContact, Leadership, Membership, is_failing};
 use outpost_core::{
     config::SupervisionSettings,
-    executor::Standby,
     health::{LeaseHealth, ModuleHealth, Symptom},
     machine::{LeaseExpiry, Threads},
 };
-use outpost_module::{ACTIVATION, FACTORY};
+use outpost_module::{
+    ACTIVATION, FACTORY,
+    supervision::{Incident, LeaseWatch, Problem, RejectionWatch, SAMPLE_INTERVAL, Stall, StallDetector, Supervisor},
+};
 use outpost_placement::{Notice, Proposal};
 use outpost_proto::{id::ModuleName, text::names};
 use outpost_server::{ClusterHandle, NodeInfo, NodePhase};

@@ -9,12 +9,12 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use outpost_call::supervision::Supervisor;
 use outpost_cluster::{LeaderContact, Members, Membership, NotReadyReason, lease::recovery::rival};
 use outpost_core::util::Backoff;
+use outpost_module::supervision::Supervisor;
 use outpost_placement::{HostingKind, State};
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
-use outpost_server::{ClusterHandle, NodeInfo, migration::DriverCommand};
+use outpost_server::{ClusterHandle, NodeInfo, moves::DriverCommand};
 use outpost_store::node_store::NodeStore;
 use tokio::{
     sync::{mpsc, oneshot, watch},

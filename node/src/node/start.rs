@@ -11,8 +11,8 @@ use std::{
 
 use futures_util::FutureExt as _;
 use outpost_call::{
-    auth::callers::CallPolicy, broadcast::hub::BroadcastHub, call::table::ServiceTable, host::local::TonicService,
-    observe::app_metrics::Metrics,
+    auth::callers::CallPolicy, executor::Standby, host::local::TonicService, observe::app_metrics::Metrics,
+    routing::table::ServiceTable,
 };
 use outpost_cluster::{
     Log,
@@ -20,11 +20,12 @@ use outpost_cluster::{
 };
 use outpost_core::{
     config::{Configuration, ModuleValues, Settings},
-    executor::Standby,
     machine::{ClusterClock, Runtimes, TcpListener},
 };
 use outpost_module::{
-    Limits, LocalProcess, Resources, StartError, build_resources,
+    Limits, LocalProcess, Resources, StartError,
+    broadcast::hub::BroadcastHub,
+    build_resources,
     delivery::attempt::DeliveryPolicy,
     jobs::{
         self,
@@ -38,7 +39,7 @@ use outpost_server::{
     ClusterHandle, Frontend, IngressServer, Intake, NodeInfo, NodePhase, SocketTracker, Telemetry,
     admin::{self as admin_api, guard},
     health, metrics,
-    migration::{DriverCommand, DriverDeps, LocalityPreference, ModuleDriver, ModuleRuntime, StateCheck},
+    moves::{DriverCommand, DriverDeps, LocalityPreference, ModuleDriver, ModuleRuntime, StateCheck},
 };
 use outpost_store::placement_log::LogTables;
 use tokio::{

@@ -9,8 +9,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
-use outpost_call::supervision::Supervisor;
 use outpost_cluster::{Lifecycle, view};
+use outpost_module::supervision::Supervisor;
 use outpost_placement::{AssignmentChange, Command, Hosting, State, scheduler};
 use outpost_proto::id::{Incarnation, ModuleName};
 use outpost_server::ClusterHandle;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use indexmap::IndexMap;
-use outpost_call::call::{
+use outpost_call::routing::{
     channel::DeclaredCalls,
     shard::key_field::{KeyReader, ShardLookup},
 };

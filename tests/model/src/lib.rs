@@ -45,7 +45,7 @@
 //!
 //! # Production code in the model
 //!
-//! Each host runs the `MigrationCore` from `outpost-placement`, and the log is that crate's `State` (see [`real`]), so
+//! Each host runs the `MoveCore` from `outpost-placement`, and the log is that crate's `State` (see [`real`]), so
 //! a bug in either one fails the check. Only their environment is modeled by hand: the driver, gates, leases, the
 //! leader and the network.
 

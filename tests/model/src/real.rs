@@ -1,4 +1,4 @@
-//! Adapters that run the production migration core and log state machine inside the model.
+//! Adapters that run the production move core and log state machine inside the model.
 //!
 //! ```text
 //! CoreState, Input, Record ─▶ Core::on_event ─▶ CoreState, Orders
@@ -18,7 +18,7 @@ use foldhash::fast::FixedState;
 use indexmap::IndexMap;
 use outpost_placement::{
     Assignment, AssignmentChange, Hosting, MoveCause, State, StateClass, assignment,
-    migration::{MigrationCore, MoveCommand, MoveEvent, Release},
+    moves::{MoveCommand, MoveCore, MoveEvent, Release},
     scheduler::world,
 };
 use outpost_proto::id::{self, ModuleName, Timestamp};
@@ -46,7 +46,7 @@ pub struct CoreState {
 
 /// An event for a core.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[expect(missing_docs, reason = "`migration::MoveEvent` describes each")]
+#[expect(missing_docs, reason = "`moves::MoveEvent` describes each")]
 pub enum Input {
     Reconcile,
     /// Reconciles after all of the core's timeouts have elapsed.
@@ -94,7 +94,7 @@ pub(crate) type Orders = [Option<Order>; 6];
 #[derive(Default)]
 struct DecisionCache {
     /// Cores stripped of their epochs and move IDs, keyed by their `Debug` output.
-    shapes: IndexMap<String, MigrationCore>,
+    shapes: IndexMap<String, MoveCore>,
     fresh: Vec<((StateClass, bool), CoreState)>,
     of_core: HashMap<(CoreState, Input, Record, bool), (CoreState, Orders), FixedState>,
     of_log: HashMap<(Record, [u8; HOSTS], Change), Option<Record>, FixedState>,
@@ -111,7 +111,7 @@ pub(crate) fn fresh(class: StateClass, serves_copies: bool) -> CoreState {
         if let Some((_, known)) = responses.fresh.iter().find(|(asked, _)| *asked == question) {
             return *known;
         }
-        let core = MigrationCore::new(process(ME), BTreeMap::from([(module(), class)]), LATE / 2);
+        let core = MoveCore::new(process(ME), BTreeMap::from([(module(), class)]), LATE / 2);
         let state = responses.keep(core.serving_copies(serves_copies));
         responses.fresh.push((question, state));
         state
@@ -177,7 +177,7 @@ impl DecisionCache {
         (self.keep(core), orders)
     }
 
-    fn keep(&mut self, mut core: MigrationCore) -> CoreState {
+    fn keep(&mut self, mut core: MoveCore) -> CoreState {
         let mut state = CoreState::default();
         let numbers = core.normalize();
         for (place, epoch) in numbers.epochs.into_iter().enumerate() {

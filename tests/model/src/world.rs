@@ -205,7 +205,7 @@ pub struct Host {
     pub lease: Lease,
     /// The host's view of the assignment, which may be stale.
     pub view: Record,
-    /// State of the production migration core.
+    /// State of the production move core.
     pub core: CoreState,
     /// Status of the last lease term that the core was notified of.
     pub term: Term,

@@ -29,7 +29,6 @@ pub mod requester;
 pub mod retry_id;
 pub mod stored_result;
 pub mod trace;
-pub mod web;
 pub mod wire;
 
 use std::{

@@ -32,4 +32,3 @@ pub(crate) mod module;
 pub(crate) mod panics;
 pub mod queue;
 pub mod shard;
-pub mod web;

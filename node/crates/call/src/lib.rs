@@ -2,16 +2,14 @@
 //!
 //! | Module | Contents |
 //! |---|---|
+//! | [`executor`] | Runs a connection and its short calls on one task |
 //! | [`auth`] | Client identities, tokens and authorization policies |
 //! | [`context`] | The deadline, caller, trace and errors of a call |
 //! | [`observe`] | Metrics, spans and interceptors |
 //! | [`link`] | Connections to other nodes and external servers |
-//! | [`broadcast`] | Pub/sub across nodes |
 //! | [`host`] | Gates, budgets and threads of a local instance |
-//! | [`call`] | Handles, slots, shards, retries and pools |
-//! | [`supervision`] | Failures and stalls, and the response to them |
-//!
-//! Each of these modules only uses those above it in the table.
+//! | [`web`] | HTTP requests as calls to a module's router |
+//! | [`routing`] | Handles, slots, shards, retries and pools |
 //!
 //! This is an internal crate of `outpost-rs`, and has no stable API.
 //! It may use `outpost-security` and `outpost-rs-core`, and knows nothing about gossip, the log or the store.
@@ -25,10 +23,10 @@
 )]
 
 pub mod auth;
-pub mod broadcast;
-pub mod call;
 pub mod context;
+pub mod executor;
 pub mod host;
 pub mod link;
 pub mod observe;
-pub mod supervision;
+pub mod routing;
+pub mod web;

@@ -46,7 +46,6 @@ use hyper::{
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
 use outpost_core::{
-    executor::{CoalescedWrites, ConnectionTask, PollLoop, StreamExecutor, YieldOnce},
     machine::probes::{self, SafetyRule},
     util::{Backoff, Opaque},
 };
@@ -65,10 +64,13 @@ use tokio_util::io::InspectReader;
 use tonic::{Code, Status, Streaming, body::Body};
 use tonic_prost::ProstDecoder;
 
-use crate::context::{
-    arrival::{self, ForwardedContext},
-    error::cause,
-    message,
+use crate::{
+    context::{
+        arrival::{self, ForwardedContext},
+        error::cause,
+        message,
+    },
+    executor::{CoalescedWrites, ConnectionTask, PollLoop, StreamExecutor, YieldOnce},
 };
 use error::LinkError;
 use frame::EncodedCall;

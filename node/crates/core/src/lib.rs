@@ -12,7 +12,6 @@
 )]
 
 pub mod config;
-pub mod executor;
 pub mod health;
 pub mod histogram;
 pub mod machine;

@@ -8,20 +8,27 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost_call::broadcast::hub::BroadcastHub;
 use outpost_core::util::Opaque;
 use outpost_module::{
     Context, EntityLimits, FactoryInputs, Parameter, Requirements, RestartPolicy, StateFactory, StateParameter,
+    broadcast::hub::BroadcastHub,
     state::snapshot::{ErasedState, State},
 };
 use outpost_placement::StateClass;
 use outpost_store::shard_store::ShardStore;
 use tokio::sync::Mutex;
 
-use crate::delivery::{events::Dispatcher, reminders::Reminders};
 use crate::{
-    erased::StateCodec, import, live::EntityRuntime, memory::NodeMemory, model::VisibleModels, table::EntityTable,
-    transaction::storage::EntityStorage, value::EntityState, versions::Versions,
+    delivery::{events::Dispatcher, reminders::Reminders},
+    erased::StateCodec,
+    import,
+    instance::EntityRuntime,
+    memory::NodeMemory,
+    model::VisibleModels,
+    table::EntityTable,
+    transaction::storage::EntityStorage,
+    value::EntityState,
+    versions::Versions,
 };
 
 /// A factory parameter with everything that is needed to start an `EntityRuntime` for entities of type `T`.

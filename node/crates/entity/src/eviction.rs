@@ -22,7 +22,7 @@ use tokio::{
 };
 
 use crate::{
-    live::EntityRuntime,
+    instance::EntityRuntime,
     table::{EntityCell, EntityCells},
 };
 

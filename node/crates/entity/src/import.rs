@@ -16,7 +16,6 @@ use std::{
 
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use outpost_call::{
-    broadcast::hub::BroadcastHub,
     context::{error::CallError, panics::panic_text},
     host::{
         entity_admin::Import,
@@ -24,7 +23,7 @@ use outpost_call::{
     },
 };
 use outpost_core::BoxError;
-use outpost_module::{data::CollectionDefinition, state::format::StateFormat};
+use outpost_module::{broadcast::hub::BroadcastHub, data::CollectionDefinition, state::format::StateFormat};
 use outpost_proto::{
     admin::v1::{StoredEntity, StoredRow},
     shard::Key,
@@ -32,11 +31,11 @@ use outpost_proto::{
 use outpost_store::batch::RowValue;
 use prost::Message as _;
 
-use crate::delivery::reminders::reminder::SavedReminders;
 use crate::{
+    delivery::reminders::reminder::SavedReminders,
     erased::BoxedEntity,
     error::{EntityError, IndexError, QueryError},
-    live::EntityRuntime,
+    instance::EntityRuntime,
     metadata::PendingRows,
     model::EntityModel,
     query::{ordered::MAX_VALUE_LEN, value_text},

@@ -32,7 +32,7 @@ mod error;
 mod eviction;
 mod export;
 mod import;
-mod live;
+mod instance;
 mod memory;
 mod metadata;
 mod model;

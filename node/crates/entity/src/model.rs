@@ -8,9 +8,12 @@ use std::{
     time::Duration,
 };
 
-use outpost_call::{broadcast::hub::BroadcastHub, context::panics::panic_text};
+use outpost_call::context::panics::panic_text;
 use outpost_core::{debug_fields, machine::disk};
-use outpost_module::data::{CollectionDefinition, DataOptions, DeleteHook, IndexDefinition};
+use outpost_module::{
+    broadcast::hub::BroadcastHub,
+    data::{CollectionDefinition, DataOptions, DeleteHook, IndexDefinition},
+};
 use outpost_store::{
     engine::StoreError,
     index_stamps::{DeclaredIndex, KEY_INDEX, KEY_INDEX_DEFINITION},

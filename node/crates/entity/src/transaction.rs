@@ -33,7 +33,7 @@ use tonic::Status;
 
 use crate::{
     erased::BoxedEntity,
-    live::{EntityRuntime, EntityWriteGuard},
+    instance::{EntityRuntime, EntityWriteGuard},
     query::notices::announce_key,
     table::EntityCell,
 };

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use http_body_util::Full;
-use outpost_call::{context::reads::id_of, host::web::Body};
+use outpost_call::{context::reads::id_of, web::router::Body};
 
 /// The end of the script's path. Every web module serves it, wherever it is mounted.
 pub(crate) const SCRIPT_PATH: &str = "/outpost-live.js";

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use outpost_call::supervision::{Problem, Supervisor};
+use outpost_module::supervision::{Problem, Supervisor};
 use outpost_proto::{admin::v1::LiveRoute, id::ModuleName};
 use tokio::time::sleep;
 

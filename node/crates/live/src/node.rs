@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use outpost_call::{broadcast::hub::BroadcastHub, supervision::LiveRoutes};
+use outpost_module::{broadcast::hub::BroadcastHub, supervision::LiveRoutes};
 use tokio::runtime::Handle;
 
 use crate::{permits::RenderPermits, presence::room::Rooms};

@@ -15,10 +15,10 @@ use outpost_call::{
         CallContext,
         reads::{ReadId, ReadLog, id_of},
     },
-    host::web::Body,
-    supervision::RouteCounters,
+    web::router::Body,
 };
 use outpost_core::{BoxError, debug_fields};
+use outpost_module::supervision::RouteCounters;
 use parking_lot::Mutex;
 use tokio::{task::JoinSet, time::timeout};
 use tonic::Status;

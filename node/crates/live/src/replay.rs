@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use http::{HeaderName, HeaderValue, Request, Uri, header, request::Parts};
-use outpost_call::{context::web::ConnectionInfo, host::web::Body};
+use outpost_call::web::{ConnectionInfo, router::Body};
 
 use crate::client::STREAM_PARAMETER;
 

@@ -10,7 +10,7 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use http::{HeaderValue, Method, Request, Response, header};
-use outpost_call::host::web::{Body, WebService};
+use outpost_call::web::router::{Body, WebService};
 use outpost_core::BoxError;
 use outpost_module::SharedValues;
 use tokio::time::{Instant, sleep_until};

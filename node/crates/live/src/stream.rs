@@ -12,7 +12,8 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::BoxStream};
 use http::{HeaderValue, Response, header};
 use http_body::Frame;
-use outpost_call::{host::web::Body, supervision::RouteCounters};
+use outpost_call::web::router::Body;
+use outpost_module::supervision::RouteCounters;
 use tokio::time::{Instant, Sleep, sleep};
 
 /// Interval between comments, without which the script takes the connection for dead.

@@ -12,9 +12,7 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
-use outpost_call::{
-    call::channel::Channel, context::trace::root, host::deliveries::DeliverySources, supervision::Supervisor,
-};
+use outpost_call::{context::trace::root, host::deliveries::DeliverySources, routing::channel::Channel};
 use outpost_core::{BoxError, debug_fields, machine::ClusterClock};
 use outpost_placement::{OwnershipClaim, State};
 use outpost_proto::{
@@ -29,7 +27,7 @@ use tokio::{
 };
 use tokio_util::sync::WaitForCancellationFuture;
 
-use crate::{RestartPolicy, Tasks, fence::Fence, shared::SharedValues, tasks::TaskError};
+use crate::{RestartPolicy, Tasks, fence::Fence, shared::SharedValues, supervision::Supervisor, tasks::TaskError};
 
 /// Number of consecutive failed health checks after which a module is unhealthy. Matches the default for Kubernetes
 /// probes.

@@ -13,10 +13,9 @@ use futures_util::{
     future::{self, BoxFuture},
 };
 use outpost_call::{
-    broadcast::hub::BroadcastHub,
-    call::{handle::Handle, route::Route, table::ServiceTable},
     context::wire::Event,
     host::local::{Local, TonicService},
+    routing::{handle::Handle, route::Route, table::ServiceTable},
 };
 use outpost_core::{BoxError, config::ModuleConfig};
 use outpost_placement::StateClass;
@@ -25,13 +24,14 @@ use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use tonic::{body::Body, server::NamedService};
 
-use crate::state::snapshot::{ErasedState, Snapshot, State};
 use crate::{
     Broadcast, Config, Context,
+    broadcast::hub::BroadcastHub,
     data::StateType,
     direct_of,
     resource::{Resource, Resources},
     service::definition::ServiceDefinition,
+    state::snapshot::{ErasedState, Snapshot, State},
     state_factory::StateFactory,
 };
 

@@ -34,12 +34,11 @@
 
 mod sql;
 
-use outpost_call::supervision::Problem;
 use outpost_core::machine::probes::{self, SafetyRule};
 use outpost_placement::OwnershipClaim;
 use outpost_proto::id::ModuleName;
 
-use crate::Tasks;
+use crate::{Tasks, supervision::Problem};
 pub use outpost_store::dialect::Dialect;
 
 /// A fencing token that authorizes one instance to write to its module's database. Returned by

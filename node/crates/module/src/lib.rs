@@ -1,4 +1,4 @@
-//! The runtime of a module instance: its factory, context, tasks, resources and state.
+//! The runtime of a module instance: its factory, context, tasks, resources and state, its broadcasts and its supervision.
 //!
 //! ```text
 //! factory parameters ─▶ requirements, known before any module code runs
@@ -18,7 +18,7 @@
 
 pub(crate) mod error;
 
-mod broadcast;
+pub mod broadcast;
 mod budget;
 pub mod builder_call;
 pub mod canonical;
@@ -42,9 +42,10 @@ mod start;
 pub mod state;
 pub mod state_class;
 pub mod state_factory;
+pub mod supervision;
 mod tasks;
 
-pub use broadcast::{Broadcast, Subscription};
+pub use broadcast::parameter::{Broadcast, Subscription};
 pub use budget::Budget;
 pub(crate) use context::callable;
 pub use context::{Config, Context, ContextParts, LocalProcess, Ownership};

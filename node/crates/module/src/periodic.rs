@@ -2,12 +2,11 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use outpost_call::supervision::RunTimes;
 use outpost_proto::id::Timestamp;
 use tokio::time::timeout;
 use twox_hash::XxHash3_64;
 
-use crate::{Context, RestartPolicy, context::callable};
+use crate::{Context, RestartPolicy, context::callable, supervision::RunTimes};
 
 impl Context {
     /// Returns the current cluster time, which is used to schedule reminders and jobs.

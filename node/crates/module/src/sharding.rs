@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use outpost_call::{
-    call::shard::key_field::{KeyReader, ShardLookup, ShardRouter},
-    context::web::{self, WebMethod},
+    routing::shard::key_field::{KeyReader, ShardLookup, ShardRouter},
+    web::{self, WebMethod},
 };
 use outpost_core::BoxError;
 use outpost_placement::{KeyField, MethodKeys, Sharding};

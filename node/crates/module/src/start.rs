@@ -9,8 +9,8 @@ use std::{
 
 use futures_util::FutureExt as _;
 use outpost_call::{
-    call::startup::StartupWaits,
     context::{CallContext, StartingModule},
+    routing::startup::StartupWaits,
 };
 use outpost_proto::{id::ModuleName, text::with_causes};
 use tokio::task::JoinSet;

@@ -30,7 +30,6 @@ use outpost_call::{
         gate::{Gate, GateGuard},
         inbox::{CommandError, CommandResult},
     },
-    supervision::{Incident, Problem, Supervisor, TaskState},
 };
 use outpost_core::util::Opaque;
 use outpost_proto::id::ModuleName;
@@ -44,6 +43,8 @@ use tokio_util::{
     sync::{CancellationToken, DropGuard, WaitForCancellationFuture},
     task::TaskTracker,
 };
+
+use crate::supervision::{Incident, Problem, Supervisor, TaskState};
 
 /// Determines whether a supervised task is restarted after it exits.
 ///

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! document ─▶ spec ───┐
-//! live nodes, labels ─┼─▶ scheduler ─▶ commands ─▶ log ─▶ state ─┬─▶ migration: start, open, seal, stop
+//! live nodes, labels ─┼─▶ scheduler ─▶ commands ─▶ log ─▶ state ─┬─▶ moves: start, open, seal, stop
 //! state ──────────────┘   on the leader                          └─▶ destination: where calls go
 //! ```
 //!
@@ -20,7 +20,7 @@ pub mod destination;
 pub mod document;
 mod failure;
 pub mod interface;
-pub mod migration;
+pub mod moves;
 pub mod overrides;
 pub mod peer;
 mod pool;

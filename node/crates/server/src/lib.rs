@@ -20,7 +20,7 @@ pub(crate) mod grpc_health;
 pub mod health;
 pub mod ingress;
 pub mod metrics;
-pub mod migration;
+pub mod moves;
 pub(crate) mod plain_http;
 pub mod pool_service;
 pub(crate) mod reflection;

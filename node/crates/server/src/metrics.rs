@@ -34,14 +34,13 @@ use http::{HeaderValue, Method, StatusCode, header, request::Parts};
 use indexmap::IndexMap;
 use outpost_call::{
     auth::callers::CallPolicy,
-    broadcast::hub::BroadcastHub,
-    call::module::ModuleInfo,
     host::shard::ShardUsage,
     link::Links,
     observe::{
         app_metrics::Metrics,
         counters::{CodeCounts, CompletedCalls},
     },
+    routing::module::ModuleInfo,
 };
 use outpost_cluster::InstanceReport;
 use outpost_core::{
@@ -49,6 +48,7 @@ use outpost_core::{
     histogram::LatencyHistogram,
     machine::{LeaseExpiry, TcpListener},
 };
+use outpost_module::broadcast::hub::BroadcastHub;
 use outpost_proto::{
     admin::v1 as admin,
     codes::NAMES,

@@ -12,10 +12,8 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::
 use http_body_util::Full;
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::{rt::TokioIo, server::conn::auto};
-use outpost_core::{
-    executor::{ConnectionTask, StreamExecutor},
-    machine::{TcpListener, TcpStream},
-};
+use outpost_call::executor::{ConnectionTask, StreamExecutor};
+use outpost_core::machine::{TcpListener, TcpStream};
 use tokio::{
     task::{AbortHandle, JoinSet},
     time::{sleep, timeout},

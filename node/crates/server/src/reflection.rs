@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use outpost_call::{auth::callers::CallPolicy, call::slot::Slot, context::descriptors, host::local::TonicService};
+use outpost_call::{auth::callers::CallPolicy, context::descriptors, host::local::TonicService, routing::slot::Slot};
 
 /// Service names of the two reflection protocol versions. Both are served because clients differ in which one they use.
 pub(crate) const SERVICES: [&str; 2] =

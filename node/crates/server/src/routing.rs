@@ -18,21 +18,21 @@ use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 
 use indexmap::IndexMap;
 use outpost_call::{
-    call::{
+    host::{local::Local, shard::Shard},
+    link::{Link, Links, external::ExternalModules},
+    routing::{
         balance::HostSet,
         slot::Slot,
         target::{External, PoolHosts, SlotTarget},
     },
-    host::{local::Local, shard::Shard},
-    link::{Link, Links, external::ExternalModules},
-    supervision::{ActiveBudget, Supervisor},
 };
 use outpost_cluster::{Members, Membership};
 use outpost_core::util::Opaque;
+use outpost_module::supervision::{ActiveBudget, Supervisor};
 use outpost_placement::{
     State,
     destination::{Destination, LocalState, LocalityPreference, RoutedModule, RoutingContext, affected, destination},
-    migration::InstanceId,
+    moves::InstanceId,
     peer::Lifecycle,
 };
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};

@@ -9,14 +9,13 @@ use std::{
     },
 };
 
-use outpost_call::{
-    call::module::ModuleInfo,
-    host::entity_admin::StoreAdmin,
-    supervision::{Problem, Supervisor},
-};
+use outpost_call::{host::entity_admin::StoreAdmin, routing::module::ModuleInfo};
 use outpost_cluster::{InstanceReport, InstanceStage, Log, Members, NotReadyReason};
 use outpost_core::machine::clock;
-use outpost_module::jobs::runner::JobRunner;
+use outpost_module::{
+    jobs::runner::JobRunner,
+    supervision::{Problem, Supervisor},
+};
 use outpost_placement::{CompatChecker, MoveLimits};
 use outpost_proto::{
     admin::v1::{self as admin, DescribeResponse},

@@ -6,13 +6,13 @@ use std::{
     time::Duration,
 };
 
-use outpost_call::supervision::{Problem, Supervisor};
 use outpost_core::config::{SchemaName, Settings};
 use outpost_migrate::{
     MigrationEvent, MigrationRun, MigrationSet, find_broken,
     releases::{self, CheckedQuery, ReleaseProcess},
     text::{code, connect, run},
 };
+use outpost_module::supervision::{Problem, Supervisor};
 use outpost_postgres::PrimaryFollower;
 use outpost_proto::id::{Incarnation, ModuleName};
 use outpost_store::{database::StoreDatabase, schema::qualify};

@@ -5,13 +5,15 @@
 
 use bytes::Bytes;
 use http::request::Parts;
-use outpost_call::context::{
-    CallContext,
-    error::CallError,
-    fingerprint::{Fingerprint, hash},
-    idempotency,
-    retry_id::RetryId,
-    stored_result::{StoredResult, is_final},
+use outpost_call::{
+    context::{
+        CallContext,
+        error::CallError,
+        fingerprint::{Fingerprint, hash},
+        idempotency,
+        retry_id::RetryId,
+        stored_result::{StoredResult, is_final},
+    },
     web::error_page as web,
 };
 use outpost_core::machine::clock;
@@ -67,7 +69,7 @@ impl IdempotencyKey {
 
 #[cfg(feature = "axum")]
 impl<S: Sync> axum::extract::FromRequestParts<S> for IdempotencyKey {
-    type Rejection = outpost_call::context::web::error_page::Error;
+    type Rejection = outpost_call::web::error_page::Error;
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Self::Rejection> {
         Ok(Self::of(request)?)

@@ -15,9 +15,9 @@ use std::{
 
 use futures_util::FutureExt as _;
 use outpost_call::{
-    broadcast::{feed, hub::BroadcastHub},
-    call::{slot::Slot, table::ServiceTable},
+    executor::Standby,
     host::local::{GrpcService, TonicService},
+    routing::{slot::Slot, table::ServiceTable},
 };
 use outpost_cluster::{
     GossipOptions, Log, Member, Membership,
@@ -27,11 +27,14 @@ use outpost_cluster::{
 };
 use outpost_core::{
     config::Settings,
-    executor::Standby,
     machine::{Runtimes, TcpListener, disk, hardware, watchdog},
 };
 use outpost_entity::ProgramModels;
-use outpost_module::{StartError, service::definition::ServiceDefinition};
+use outpost_module::{
+    StartError,
+    broadcast::{feed, hub::BroadcastHub},
+    service::definition::ServiceDefinition,
+};
 use outpost_placement::{Interface, ModuleDeclaration, MoveLimits, Node as Record, Registration};
 use outpost_proto::{
     cluster::v1::handoff_server::HandoffServer,
@@ -41,7 +44,7 @@ use outpost_proto::{
 use outpost_security::Acceptor;
 use outpost_server::{
     ClusterHandle, Frontend, IngressServer, Intake, NodeInfo,
-    migration::{HandoffService, MoveOffers},
+    moves::{HandoffService, MoveOffers},
     pool_service, reports,
 };
 use outpost_store::database::StoreDatabase;

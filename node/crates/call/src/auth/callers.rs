@@ -36,7 +36,10 @@ use super::{
     issuers::TrustedIssuers,
     tokens::JwtError,
 };
-use crate::context::{error::CallError, headers::CALL_ID, idempotency::IDEMPOTENCY_KEY, web};
+use crate::{
+    context::{error::CallError, headers::CALL_ID, idempotency::IDEMPOTENCY_KEY},
+    web,
+};
 
 /// The identity from a client's TLS certificate. This is added as an extension to every request on the connection.
 #[derive(Debug, Clone)]

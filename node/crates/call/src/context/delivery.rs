@@ -9,13 +9,8 @@ use http::{HeaderMap, HeaderValue};
 use outpost_core::debug_fields;
 use outpost_proto::options::{self, MethodDelivery};
 
-use super::{
-    descriptors,
-    error::CallError,
-    headers::CALL_ID,
-    idempotency::IDEMPOTENCY_KEY,
-    web::{self, WebMethod, mount::Mount},
-};
+use super::{descriptors, error::CallError, headers::CALL_ID, idempotency::IDEMPOTENCY_KEY};
+use crate::web::{self, WebMethod, mount::Mount};
 
 /// Maximum length of a call ID, in bytes.
 const MAX_CALL_ID_LEN: usize = 64;

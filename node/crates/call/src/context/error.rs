@@ -352,7 +352,7 @@ impl CallError {
 }
 
 /// Returns `true` if the error is transient, meaning that a later retry might succeed.
-pub(crate) fn is_transient(status: &Status) -> bool {
+pub fn is_transient(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted | Code::Aborted)
 }
 

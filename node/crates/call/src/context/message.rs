@@ -173,7 +173,7 @@ pub(crate) fn clone_head(request: &Request) -> Request {
 }
 
 /// Prepares a request for sending to another process.
-pub(crate) fn prepared(mut request: Request) -> Request {
+pub fn prepared(mut request: Request) -> Request {
     let headers = request.headers_mut();
     // HTTP/2 does not allow connection-specific headers.
     for name in [header::CONNECTION, header::HOST, header::TRANSFER_ENCODING, header::UPGRADE] {

@@ -33,7 +33,7 @@ const BAGGAGE: HeaderName = HeaderName::from_static("baggage");
 
 /// The distributed trace that a call belongs to.
 ///
-/// Handles and [`Channel`](crate::call::channel::Channel) propagate the trace automatically. Use [`Trace::propagate`] for other gRPC
+/// Handles and [`Channel`](crate::routing::channel::Channel) propagate the trace automatically. Use [`Trace::propagate`] for other gRPC
 /// clients, and [`Trace::inject`] for requests made from spawned tasks.
 ///
 /// This type is cheap to clone.

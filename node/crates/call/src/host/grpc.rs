@@ -12,12 +12,14 @@ use super::{
     execution::{Execution, Invocation},
     local::GrpcService,
 };
-use crate::context::{
-    direct_response::normalize_status,
-    error::CallError,
-    error_marks::is_committed,
-    headers,
-    message::{Request, Response, code_in},
+use crate::{
+    context::{
+        direct_response::normalize_status,
+        error::CallError,
+        error_marks::is_committed,
+        headers,
+        message::{Request, Response, code_in},
+    },
     web,
 };
 

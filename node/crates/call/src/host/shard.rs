@@ -53,7 +53,7 @@ pub struct Shard {
     hint: Mutex<Option<(LocationHint, Instant)>>,
     pub panics: AtomicU64,
     /// Describes the latest panic, until the supervisor has reported it.
-    pub(crate) unreported_panic: Mutex<Option<String>>,
+    pub unreported_panic: Mutex<Option<String>>,
     usage: Mutex<ShardUsage>,
     children: OnceLock<Vec<Arc<Self>>>,
 }

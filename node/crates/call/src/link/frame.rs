@@ -493,7 +493,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{auth::client::ClientIdentity, context::caller::BaggageGuard};
+    use crate::auth::client::ClientIdentity;
+    use crate::context::caller::BaggageGuard;
 
     fn header_map(fields: &[(&str, &str)]) -> HeaderMap {
         fields.iter().map(|(name, value)| (name.parse::<HeaderName>().unwrap(), value.parse().unwrap())).collect()

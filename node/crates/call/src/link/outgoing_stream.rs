@@ -12,12 +12,14 @@ use std::{
 use bytes::Bytes;
 use http_body::Frame;
 use http_body_util::BodyExt as _;
-use outpost_core::executor::reset_stream_on;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, body::Body};
 
 use super::SendError;
-use crate::context::message::{Request, Response};
+use crate::{
+    context::message::{Request, Response},
+    executor::reset_stream_on,
+};
 
 /// Sends a request, resetting its stream when the response body is dropped.
 pub(crate) async fn send<F>(request: Request, send: impl FnOnce(Request) -> F) -> Result<Response, SendError>

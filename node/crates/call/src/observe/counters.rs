@@ -63,7 +63,7 @@ pub struct ModuleMetrics {
     /// Number of calls rejected because the module was over budget.
     pub over_budget: AtomicU64,
     /// Total time that calls spent queued for the module's budget, in microseconds.
-    pub(crate) queued_us: AtomicU64,
+    pub queued_us: AtomicU64,
     /// Total time spent waiting for the store to load and save entities, in microseconds.
     pub store_us: AtomicU64,
     /// Number of calls rejected by load shedding.

@@ -10,7 +10,7 @@ use tonic::{Code, Request, Status};
 /// on in-process calls without forcing the messages to be encoded.
 ///
 /// Use `App::interceptor` to install an interceptor on the serving side, or
-/// [`Handle::with_interceptor`](crate::call::handle::Handle::with_interceptor) to install one on the calling side.
+/// [`Handle::with_interceptor`](crate::routing::handle::Handle::with_interceptor) to install one on the calling side.
 ///
 /// This trait is implemented for all tonic interceptors that are `Clone`. They are cloned for every call, so any shared
 /// state must be wrapped in an `Arc`.

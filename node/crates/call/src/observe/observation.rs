@@ -30,14 +30,16 @@ use super::{
     module::ModuleObserver,
     stats::{Locality, Series},
 };
-use crate::context::{
-    CallContext,
-    caller::{BaggageGuard, BaggageId},
-    direct_response::normalize_status,
-    error::CallError,
-    origin::CallOrigin,
-    panics::panic_text,
-    trace::Trace,
+use crate::{
+    context::{
+        CallContext,
+        caller::{BaggageGuard, BaggageId},
+        direct_response::normalize_status,
+        error::CallError,
+        origin::CallOrigin,
+        panics::panic_text,
+        trace::Trace,
+    },
     web::{self, WebResponseInfo},
 };
 

@@ -14,7 +14,10 @@ use super::{
     observation::{CallStart, CalleeLocation, Observation, ServingLocation},
     stats::{Locality, Series},
 };
-use crate::context::{CallContext, headers, origin::CallOrigin, web::WebResponseInfo};
+use crate::{
+    context::{CallContext, headers, origin::CallOrigin},
+    web::WebResponseInfo,
+};
 
 /// Largest error size, in bytes, that all gRPC clients accept.
 ///

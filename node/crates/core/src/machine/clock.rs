@@ -34,7 +34,7 @@ pub fn cpu() -> Duration {
 
 /// Returns the current thread's CPU time and its number of voluntary context switches.
 #[cfg(target_os = "linux")]
-pub(crate) fn thread_usage() -> Option<(Duration, u64)> {
+pub fn thread_usage() -> Option<(Duration, u64)> {
     use nix::sys::resource::{UsageWho, getrusage};
 
     // Use `clock_gettime` for the CPU time, because the value from `getrusage` can lag by up to one tick.

@@ -71,7 +71,7 @@ pub(crate) fn own_ip(host_name: &str) -> IpAddr {
 }
 
 /// Moves a socket from the runtime that accepted it to the current runtime.
-pub(crate) fn adopt(stream: TcpStream) -> io::Result<TcpStream> {
+pub fn adopt(stream: TcpStream) -> io::Result<TcpStream> {
     #[cfg(not(outpost_simulation))]
     return TcpStream::from_std(stream.into_std()?);
     #[cfg(outpost_simulation)]

@@ -22,10 +22,10 @@ use outpost_proto::shard::Key;
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::delivery::call::{Call, Moment};
 use crate::{
+    delivery::call::{Call, Moment},
     entities::KeyedParts,
-    live::EntityRuntime,
+    instance::EntityRuntime,
     transaction::storage::EntityStorage,
     value::{Entity, EntityState},
 };

@@ -15,9 +15,11 @@ use std::time::Duration;
 
 use futures_util::{FutureExt as _, future::join_all};
 use indexmap::IndexSet;
-use outpost_call::supervision::{Problem, Supervisor};
 use outpost_core::BoxError;
-use outpost_module::jobs::runner::JobRunner;
+use outpost_module::{
+    jobs::runner::JobRunner,
+    supervision::{Problem, Supervisor},
+};
 use outpost_proto::{
     id::ModuleName,
     shard::{HashRange, Key},
@@ -29,7 +31,7 @@ use outpost_store::{
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    live::EntityRuntime,
+    instance::EntityRuntime,
     transaction::{DedupeRecords, EntityTransaction, storage::EntityStorage},
 };
 

@@ -21,11 +21,11 @@ use std::{
 
 use futures_util::{FutureExt as _, future::OptionFuture};
 use outpost_call::{
-    call::channel::Channel,
     host::{
         deliveries::{DeliverySelector, DeliverySource},
         inbox::{CommandError, CommandQueue, CommandResult},
     },
+    routing::channel::Channel,
 };
 use outpost_core::machine::probes::{self, SafetyRule};
 use outpost_module::{

@@ -3,8 +3,8 @@
 use std::{marker::PhantomData, sync::Arc, time::Duration};
 
 use outpost_call::{
-    call::receivers::{Receivers, Receives},
     context::chain,
+    routing::receivers::{Receivers, Receives},
 };
 use outpost_core::util::Opaque;
 use outpost_module::{

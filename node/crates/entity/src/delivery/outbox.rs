@@ -2,8 +2,13 @@
 
 use std::{marker::PhantomData, sync::Arc};
 
-use outpost_call::call::receivers::{Receivers, Receives};
-use outpost_call::{call::shard::key_field, context::wire::Event};
+use outpost_call::{
+    context::wire::Event,
+    routing::{
+        receivers::{Receivers, Receives},
+        shard::key_field,
+    },
+};
 use outpost_core::util::Opaque;
 use outpost_module::{
     Context, FactoryInputs, Parameter, Requirements, delivery::routes::MethodRoutes, factory::EventType,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use indexmap::IndexMap;
-use outpost_call::call::channel::DeclaredCalls;
+use outpost_call::routing::channel::DeclaredCalls;
 use outpost_module::{delivery::routes::MethodRoutes, service::definition::EventAdapter};
 use outpost_proto::{id::Timestamp, shard::Key};
 use outpost_store::entry;

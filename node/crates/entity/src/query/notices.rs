@@ -12,14 +12,12 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use outpost_call::{
-    broadcast::{
-        hub::{BroadcastHub, TopicSubscriber},
-        inbox::Retention,
-        topic::BroadcastTopic,
-        watcher::typed,
-    },
-    context::reads::Changes,
+use outpost_call::context::reads::Changes;
+use outpost_module::broadcast::{
+    hub::{BroadcastHub, TopicSubscriber},
+    inbox::Retention,
+    topic::BroadcastTopic,
+    watcher::typed,
 };
 use outpost_proto::shard::{AsKey as _, HashRange, Key};
 use outpost_store::{

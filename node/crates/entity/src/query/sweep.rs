@@ -20,9 +20,9 @@ use futures_util::{
     FutureExt as _, StreamExt as _,
     stream::{self, FuturesUnordered},
 };
-use outpost_call::{context::error::CallError, supervision::Problem};
+use outpost_call::context::error::CallError;
 use outpost_core::BoxError;
-use outpost_module::state::format::StateFormat;
+use outpost_module::{state::format::StateFormat, supervision::Problem};
 use outpost_proto::shard::{AsKey as _, HashRange, Key};
 use outpost_store::{
     batch::{EntityChange, Row},
@@ -35,9 +35,9 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::delivery::reminders::reminder::{SavedReminders, earliest_needed};
 use crate::{
-    live::EntityRuntime,
+    delivery::reminders::reminder::{SavedReminders, earliest_needed},
+    instance::EntityRuntime,
     metadata::EntityMetadata,
     model::add_values,
     transaction::storage::{EntityStorage, PreparedChange},

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use indexmap::IndexMap;
-use outpost_call::supervision::Problem;
-use outpost_module::Context;
+use outpost_module::{Context, supervision::Problem};
 use outpost_proto::shard::Key;
 use outpost_store::batch::EntityChange;
 use parking_lot::Mutex;

@@ -15,10 +15,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost_call::{
-    context::{CallContext, error::CallError, panics::panic_text, pending_commit::PendingCommit},
-    supervision::Problem,
-};
+use outpost_call::context::{CallContext, error::CallError, panics::panic_text, pending_commit::PendingCommit};
 use outpost_core::{
     BoxError,
     machine::probes::{self, SafetyRule},
@@ -29,6 +26,7 @@ use outpost_module::{
     fence::FenceError,
     jobs::{cancellation, runner::JobRunner},
     state::format::StateFormat,
+    supervision::Problem,
 };
 use outpost_proto::shard::Key;
 use outpost_store::{
@@ -48,13 +46,13 @@ use super::{
     sizes::SizeTracker,
     store_health::{StoreHealth, StoreOperation},
 };
-use crate::delivery::{
-    call::Call,
-    events::{Dispatcher, StagedEntries},
-    new_job,
-    reminders::reminder::{SavedReminders, earliest_needed},
-};
 use crate::{
+    delivery::{
+        call::Call,
+        events::{Dispatcher, StagedEntries},
+        new_job,
+        reminders::reminder::{SavedReminders, earliest_needed},
+    },
     erased::{BoxedEntity, StateCodec},
     error::{EntityError, IndexError, StoreRequestError},
     metadata::{EntityMetadata, IndexedValue},

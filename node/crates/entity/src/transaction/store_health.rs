@@ -5,8 +5,7 @@
 
 use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
-use outpost_call::supervision::Problem;
-use outpost_module::Context;
+use outpost_module::{Context, supervision::Problem};
 use outpost_proto::shard::Key;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::sleep};

@@ -25,7 +25,6 @@ use std::{
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use outpost_call::{
-    call::shard::key_field,
     context::{
         CallContext,
         caller::BaggageId,
@@ -36,12 +35,15 @@ use outpost_call::{
         stored_result::{StoredResult, is_final},
         wire::Encode,
     },
-    supervision::Incident,
+    routing::shard::key_field,
 };
 use outpost_core::machine::probes::{self, SafetyRule};
-use outpost_module::delivery::{
-    outcome::{Outcome, check_response_size},
-    saved_call::delivered_entry,
+use outpost_module::{
+    delivery::{
+        outcome::{Outcome, check_response_size},
+        saved_call::delivered_entry,
+    },
+    supervision::Incident,
 };
 use outpost_proto::{
     cluster::v1::entity_chain,
@@ -56,10 +58,10 @@ use super::{
     DedupeRecords, EntityTransaction, Unlock, commits, method::EntityService, recall::IdentifiedCall,
     run_to_end::outlive_caller,
 };
-use crate::delivery::reminders::reminder::parse_firing_id;
 use crate::{
+    delivery::reminders::reminder::parse_firing_id,
     erased::BoxedEntity,
-    live::{EntityRuntime, EntityWriteGuard},
+    instance::{EntityRuntime, EntityWriteGuard},
     table::EntityCell,
 };
 

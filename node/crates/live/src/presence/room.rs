@@ -12,15 +12,13 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
-use outpost_call::{
-    broadcast::{
-        hub::{BroadcastHub, TopicSubscriber},
-        inbox::Retention,
-        watcher::typed,
-    },
-    context::reads::Changes,
-};
+use outpost_call::context::reads::Changes;
 use outpost_core::machine::clock;
+use outpost_module::broadcast::{
+    hub::{BroadcastHub, TopicSubscriber},
+    inbox::Retention,
+    watcher::typed,
+};
 use outpost_proto::shard::Key;
 use parking_lot::Mutex;
 use prost::Message as _;

@@ -1,7 +1,7 @@
 //! The [`Outcome`] of a stored call that will not be attempted again.
 
 use bytes::Bytes;
-use outpost_call::call::channel::Channel;
+use outpost_call::routing::channel::Channel;
 use outpost_proto::{
     id::Epoch,
     v1::{self as wire, reply},

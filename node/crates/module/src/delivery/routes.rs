@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use indexmap::{IndexMap, IndexSet};
-use outpost_call::call::{channel::Channel, shard::key_field::KeyReader};
+use outpost_call::routing::{channel::Channel, shard::key_field::KeyReader};
 use outpost_proto::{id::Epoch, shard::Key};
 use prost_reflect::MessageDescriptor;
 

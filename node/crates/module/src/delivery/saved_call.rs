@@ -7,7 +7,6 @@ use futures_util::FutureExt as _;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use http_body_util::Full;
 use outpost_call::{
-    call::{channel::Channel, upload::Upload},
     context::{
         deadline,
         error_marks::requested_delay,
@@ -15,7 +14,7 @@ use outpost_call::{
         message::{self, Reply},
         trace::{TRACEPARENT, TRACESTATE, root},
     },
-    supervision::Supervisor,
+    routing::{channel::Channel, upload::Upload},
 };
 use outpost_proto::keys::metadata::{IDEMPOTENCY_KEY, LOST_HOST, REASON};
 use outpost_store::entry::EntryId;
@@ -31,6 +30,7 @@ use super::{
     attempt::{DeliveryError, describe, failure, idempotency_key},
     outcome::{Outcome, success},
 };
+use crate::supervision::Supervisor;
 
 /// The parameters for a single attempt at a stored call.
 pub struct SavedCall<'a> {

@@ -3,12 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
-use outpost_call::{
-    host::{
-        deliveries::{DeliverySelector, DeliverySource},
-        inbox::CommandResult,
-    },
-    supervision::Problem,
+use outpost_call::host::{
+    deliveries::{DeliverySelector, DeliverySource},
+    inbox::CommandResult,
 };
 use outpost_proto::{
     admin::v1::{Backlog, change_deliveries_request::Action},
@@ -17,7 +14,7 @@ use outpost_proto::{
 use tokio::time::sleep;
 
 use super::attempt::DeliveryEngine;
-use crate::RestartPolicy;
+use crate::{RestartPolicy, supervision::Problem};
 
 /// Interval between updates to the problems shown in `outpost status`.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);

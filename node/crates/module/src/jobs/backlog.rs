@@ -4,7 +4,6 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use outpost_call::supervision::{Problem, Supervisor};
 use outpost_proto::{
     admin::v1::{Backlog, MethodBacklog},
     delivery::{ALL_DELIVERIES, DeliveryKind, JobState},
@@ -18,7 +17,10 @@ use super::{
     runner::JobRunner,
     streams,
 };
-use crate::delivery::source::{CRASH_SUSPECTS_MESSAGE, MAX_LAG_MS, MISSING_METHOD_PREFIX};
+use crate::{
+    delivery::source::{CRASH_SUSPECTS_MESSAGE, MAX_LAG_MS, MISSING_METHOD_PREFIX},
+    supervision::{Problem, Supervisor},
+};
 
 /// Minimum interval between two censuses.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);

@@ -6,10 +6,7 @@
 use std::{error::Error as _, future::poll_fn, panic::AssertUnwindSafe, sync::Arc, task::Poll, time::Duration};
 
 use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
-use outpost_call::{
-    context::{CallContext, error_marks::is_committed, panics::panic_text},
-    supervision::RunTimes,
-};
+use outpost_call::context::{CallContext, error_marks::is_committed, panics::panic_text};
 use outpost_core::{BoxError, machine::ClusterClock};
 use outpost_proto::{
     delivery::JobState,
@@ -40,6 +37,7 @@ use crate::{
         outcome::Outcome,
         saved_call::CallResult,
     },
+    supervision::RunTimes,
 };
 
 /// Delay before trying again to store a job's schedule.

@@ -3,7 +3,6 @@
 use std::{borrow::Cow, sync::Arc};
 
 use futures_util::future::BoxFuture;
-use outpost_call::supervision::Supervisor;
 use outpost_core::machine::ClusterClock;
 use outpost_proto::id::ModuleName;
 use outpost_store::entry::{EntryId, REPLY_LANE};
@@ -13,9 +12,12 @@ use super::{
     queue::QueueState,
     runner::JobRunner,
 };
-use crate::delivery::{
-    attempt::{AttemptHost, DeliveryOverrides},
-    saved_call::{CallResult, SavedCall, request_headers},
+use crate::{
+    delivery::{
+        attempt::{AttemptHost, DeliveryOverrides},
+        saved_call::{CallResult, SavedCall, request_headers},
+    },
+    supervision::Supervisor,
 };
 
 /// Calls a method on behalf of the node, so that attempts outlive the module's instances.

@@ -8,11 +8,7 @@ use std::{
 };
 
 use indexmap::{IndexMap, IndexSet};
-use outpost_call::{
-    broadcast::hub::BroadcastHub,
-    call::{channel::Channel, table::ServiceTable},
-    supervision::Supervisor,
-};
+use outpost_call::routing::{channel::Channel, table::ServiceTable};
 use outpost_core::{debug_fields, machine::ClusterClock};
 use outpost_placement::State;
 use outpost_proto::{
@@ -36,8 +32,10 @@ use super::{
 };
 use crate::{
     Broadcast, Context, LocalProcess,
+    broadcast::hub::BroadcastHub,
     delivery::{attempt::DeliveryPolicy, routes::MethodRoutes},
     queue_options::QueueOptions,
+    supervision::Supervisor,
 };
 
 /// Minimum interval between a node's notices, each of which makes the other nodes query the store.

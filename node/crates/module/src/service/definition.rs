@@ -4,8 +4,8 @@ use std::{any::type_name, sync::OnceLock};
 
 use bytes::Bytes;
 use outpost_call::{
-    call::handle::Handle,
     context::wire::{Decode as _, Encode as _, Event},
+    routing::handle::Handle,
 };
 use outpost_proto::{
     options::rust_service::{self, RustMethod},

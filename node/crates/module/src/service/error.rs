@@ -2,10 +2,12 @@
 
 use std::{convert::Infallible, fmt};
 
-use outpost_call::context::{
-    CallContext,
-    error_marks::{commit_anyway, is_committed},
-    headers, refusal,
+use outpost_call::{
+    context::{
+        CallContext,
+        error_marks::{commit_anyway, is_committed},
+        headers, refusal,
+    },
     web::error_page,
 };
 use outpost_core::BoxError;

@@ -4,13 +4,13 @@ use std::marker::PhantomData;
 
 use bytes::{Buf as _, BufMut as _};
 use outpost_call::{
-    call::{
-        route::{HandleCall, Method, Route},
-        stream::Streaming,
-    },
     context::{
         direct_response::BoxStream,
         wire::{Decode as _, Encode as _},
+    },
+    routing::{
+        route::{HandleCall, Method, Route},
+        stream::Streaming,
     },
 };
 use tonic::{

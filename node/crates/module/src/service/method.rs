@@ -4,8 +4,8 @@ use std::{convert::Infallible, marker::PhantomData};
 
 use futures_util::StreamExt as _;
 use outpost_call::{
-    call::{shard::key_field, stream::Streaming},
     context::direct_response::BoxStream,
+    routing::{shard::key_field, stream::Streaming},
 };
 use outpost_core::BoxError;
 use outpost_proto::shard::Key;

@@ -10,9 +10,9 @@
 use std::collections::BTreeSet;
 
 use indexmap::IndexMap;
-use outpost_call::supervision::Problem;
 use outpost_cluster::{LeaderContact, Leadership, LeaseView, Member, Members, NotReadyReason};
 use outpost_core::health::{LeaseHealth, Symptom};
+use outpost_module::supervision::Problem;
 use outpost_placement::{Hosting, Node, State};
 use outpost_proto::{
     admin::v1::ClusterModule,

@@ -6,18 +6,18 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use http::header::AUTHORIZATION;
 use outpost_call::{
     auth::callers::bearer,
-    call::{
-        cancellation::{CallCanceller, InFlight},
-        incoming::IncomingCall,
-        slot::Slot,
-        table::ServiceTable,
-    },
     context::{
         CallContext,
         marks::PollSite,
         message::{Request, Response},
     },
     host::{bulkhead::executor::Executor, local::GrpcService},
+    routing::{
+        cancellation::{CallCanceller, InFlight},
+        incoming::IncomingCall,
+        slot::Slot,
+        table::ServiceTable,
+    },
 };
 use outpost_core::{BoxError, machine::Threads, util::LogThrottle};
 use outpost_credentials::Role;

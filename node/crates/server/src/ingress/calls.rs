@@ -13,16 +13,6 @@ use outpost_call::{
         callers::{CallDenial, CallPolicy, ClientAccess, ClientCertificate},
         client::ClientIdentity,
     },
-    call::{
-        call_response::CallResponse,
-        cancellation::{CallCanceller, InFlight, OnceSignal},
-        fast_path::{self, page::WebCall},
-        incoming::IncomingCall,
-        shard::key_field::ShardLookup,
-        slot::Slot,
-        table::ServiceTable,
-        upload::Upload,
-    },
     context::{
         arrival::ForwardedContext,
         caller::BaggageGuard,
@@ -32,9 +22,19 @@ use outpost_call::{
         origin::CallOrigin,
         requester::Requester,
     },
+    executor::{CallTask, StreamExecutor, StreamPlacement},
     observe::stats::CallSource,
+    routing::{
+        cancellation::{CallCanceller, InFlight, OnceSignal},
+        fast_path::{self, page::WebCall},
+        incoming::IncomingCall,
+        response::CallResponse,
+        shard::key_field::ShardLookup,
+        slot::Slot,
+        table::ServiceTable,
+        upload::Upload,
+    },
 };
-use outpost_core::executor::{CallTask, StreamExecutor, StreamPlacement};
 use outpost_proto::options::MethodDelivery;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;

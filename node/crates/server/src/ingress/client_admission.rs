@@ -18,7 +18,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost_call::call::activity::ConnectionActivity;
+use outpost_call::routing::activity::ConnectionActivity;
 use outpost_core::{
     machine::{TcpListener, TcpStream, net},
     util::{Backoff, LogThrottle},

@@ -17,13 +17,14 @@ use hyper_util::{
     server::conn::auto,
 };
 use outpost_call::{
-    call::activity::ConnectionActivity,
-    context::{requester::Requester, web::ConnectionInfo},
+    context::requester::Requester,
+    executor::{CoalescedWrites, ConnectionTask, MovableStream, Relocation, StreamExecutor},
     link::{CONNECTION_WINDOW, MAX_FRAME_SIZE, MAX_HEADERS, MAX_RESET_STREAMS, STREAM_WINDOW},
+    routing::activity::ConnectionActivity,
+    web::ConnectionInfo,
 };
 use outpost_core::{
     config::IngressSettings,
-    executor::{CoalescedWrites, ConnectionTask, MovableStream, Relocation, StreamExecutor},
     machine::{Runtimes, TcpStream, net},
     util::LogThrottle,
 };

@@ -22,7 +22,7 @@ use futures_util::{FutureExt as _, future::BoxFuture, stream};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, StreamBody};
-use outpost_call::context::web::is_event_stream;
+use outpost_call::web::is_event_stream;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf, split},

@@ -18,14 +18,11 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use http_body_util::{BodyExt as _, Full};
 use hyper::rt::Executor as _;
 use outpost_call::{
-    call::{
-        balance::HostSet, fast_path::initial_placement, incoming::IncomingCall, module::ModuleInfo, route::Route,
-        slot::Slot, table::ServiceTable, target::SlotTarget, upload::Upload,
-    },
     context::{
         error::CallError,
         message::{self, code_in, prefixed},
     },
+    executor::{CallTask, ConnectionTask, Standby, StreamExecutor, StreamPlacement},
     host::{
         bulkhead::{executor::Executor, limiter::Limiter},
         encoded::{EncodedFuture, EncodedService, call_encoded},
@@ -34,11 +31,14 @@ use outpost_call::{
         queue::QueueLimits,
     },
     link::Links,
+    routing::{
+        balance::HostSet, fast_path::initial_placement, incoming::IncomingCall, module::ModuleInfo, route::Route,
+        slot::Slot, table::ServiceTable, target::SlotTarget, upload::Upload,
+    },
 };
 use outpost_core::{
     BoxError,
     config::Settings,
-    executor::{CallTask, ConnectionTask, Standby, StreamExecutor, StreamPlacement},
     machine::{TcpListener, Threads},
 };
 use outpost_proto::{

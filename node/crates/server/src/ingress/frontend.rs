@@ -15,21 +15,19 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::body::Incoming;
 use outpost_call::{
     auth::callers::{CallPolicy, ClientCertificate},
-    call::{
+    context::error::CallError,
+    executor::{InlineTracker, Standby, StreamExecutor, StreamPlacement},
+    link::{MUX_PATH, cluster_check, received_body::ReceivedBody},
+    routing::{
         activity::ConnectionActivity,
         cancellation::OnceSignal,
         fast_path::serving::MuxExecution,
         memory::{MemoryLimit, Reservation},
         table::ServiceTable,
     },
-    context::{error::CallError, web::has_grpc_type},
-    link::{MUX_PATH, cluster_check, received_body::ReceivedBody},
+    web::has_grpc_type,
 };
-use outpost_core::{
-    config::IngressSettings,
-    debug_fields,
-    executor::{InlineTracker, Standby, StreamExecutor, StreamPlacement},
-};
+use outpost_core::{config::IngressSettings, debug_fields};
 use outpost_proto::cluster::v1::{MuxCall, placement_server, supervision_server};
 use outpost_security::{Peer, RemoteEnd};
 use tokio::sync::watch;

@@ -17,15 +17,15 @@ use futures_util::{FutureExt as _, stream};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, StreamBody};
 use outpost_call::{
-    call::{
-        memory::{MemoryLimit, Reservation},
-        upload::{RequestStream, Upload},
-    },
     context::{
         compression::{ENCODING, Encoding},
         error::CallError,
         headers,
         message::{PREFIX, Request, framed_size, put_prefix, with_stream_reset},
+    },
+    routing::{
+        memory::{MemoryLimit, Reservation},
+        upload::{RequestStream, Upload},
     },
 };
 use outpost_core::config::IngressSettings;

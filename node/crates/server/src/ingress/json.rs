@@ -20,11 +20,11 @@ use std::{
 
 use http::{HeaderValue, header};
 use outpost_call::{
-    call::call_response::CallResponse,
     context::{
         error::CallError,
         message::{Request, Response},
     },
+    routing::response::CallResponse,
 };
 use outpost_core::config::IngressSettings;
 use outpost_json::{HttpRule, JsonApi, JsonMethod, UnknownNames, unwrap_json};

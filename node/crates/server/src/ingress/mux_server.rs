@@ -17,16 +17,13 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{HeaderValue, StatusCode, header};
 use http_body::Frame;
 use outpost_call::{
-    call::slot::Slot,
     context::error::CallError,
+    executor::{MuxCalls, PollLoop, StreamExecutor},
     host::local::GrpcService,
     link::{LARGE_RESPONSES_PATH, MUX_PATH, frame, lane::Lane, send_queue::SendQueue},
+    routing::slot::Slot,
 };
-use outpost_core::{
-    BoxError,
-    executor::{MuxCalls, PollLoop, StreamExecutor},
-    util::requeue,
-};
+use outpost_core::{BoxError, util::requeue};
 use outpost_proto::cluster::v1::{
     MultiplexRequest, MuxCall, MuxLargeResponse, MuxReply, link_server, multiplex_request, multiplex_response,
 };
@@ -403,10 +400,10 @@ mod tests {
     use tokio::{sync::watch, time::Instant};
 
     use outpost_call::{
-        call::{slot::Slot, table::ServiceTable},
         context::arrival::ForwardedContext,
         host::local::GrpcService,
         link::{Link, Links, SendError},
+        routing::{slot::Slot, table::ServiceTable},
     };
     use outpost_core::{BoxError, config::Settings, machine::TcpListener};
     use outpost_proto::id::{ModuleName, NodeId};

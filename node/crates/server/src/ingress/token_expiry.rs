@@ -14,12 +14,12 @@ use http_body::Frame;
 use http_body_util::{BodyStream, StreamBody};
 use outpost_call::{
     auth::{callers::CallDenial, client::ClientIdentity, tokens::JwtError},
-    call::call_response::status_trailers,
     context::{
         error::CallError,
         headers,
         message::{Response, truncated_body},
     },
+    routing::response::status_trailers,
 };
 use outpost_core::machine::clock;
 use outpost_proto::keys::metadata as keys;

@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
-use outpost_call::call::{activity::ConnectionActivity, memory::Reservation};
+use outpost_call::routing::{activity::ConnectionActivity, memory::Reservation};
 use parking_lot::Mutex;
 use tonic::{Status, body::Body};
 

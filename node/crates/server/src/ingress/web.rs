@@ -24,16 +24,16 @@ use http::{Method, StatusCode, uri::PathAndQuery};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, StreamBody};
 use outpost_call::{
-    call::{activity::ConnectionActivity, fast_path::page::WebCall, retry::replay::MAX_REPLAY_BYTES},
     context::{
         idempotency::IDEMPOTENCY_KEY,
         message::{PREFIX, Request, Response, code_in, put_prefix},
-        web::{
-            self, ConnectionInfo, WebMethod, WebResponseInfo, error_page::error, has_grpc_type, mount::Mount,
-            parts::CoalescedBody,
-        },
     },
     link::STREAM_WINDOW,
+    routing::{activity::ConnectionActivity, fast_path::page::WebCall, retry::replay::MAX_REPLAY_BYTES},
+    web::{
+        self, ConnectionInfo, WebMethod, WebResponseInfo, error_page::error, has_grpc_type, mount::Mount,
+        parts::CoalescedBody,
+    },
 };
 use outpost_proto::id::ModuleName;
 use outpost_security::ConnectionLifetime;

@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use outpost_call::broadcast::{
+use outpost_module::broadcast::{
     hub::BroadcastHub,
     topic::{BroadcastTopic, TopicStats},
 };

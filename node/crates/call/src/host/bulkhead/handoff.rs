@@ -8,8 +8,9 @@ use tokio::time::Instant;
 
 use super::executor::Executor;
 use crate::{
-    context::{CallContext, caller::BaggageGuard, error::CallError, marks::PollSite, message::Response, web},
+    context::{CallContext, caller::BaggageGuard, error::CallError, marks::PollSite, message::Response},
     host::{gate::GateGuard, shard::Shard},
+    web,
 };
 
 /// A call that is about to be handed off to its module's dedicated threads.

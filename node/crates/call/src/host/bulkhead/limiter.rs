@@ -42,7 +42,7 @@ impl Limiter {
     }
 
     /// Returns the concurrency and queue limits that the limiter was created with.
-    pub(crate) fn limits(&self) -> (usize, QueueLimits) {
+    pub fn limits(&self) -> (usize, QueueLimits) {
         (self.concurrency, self.limits)
     }
 

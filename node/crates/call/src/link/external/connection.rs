@@ -20,10 +20,7 @@ use http::{
 };
 use hyper::client::conn::http2;
 use hyper_util::rt::TokioIo;
-use outpost_core::{
-    BoxError,
-    executor::{CoalescedWrites, ConnectionTask, PollLoop, StreamExecutor, YieldOnce},
-};
+use outpost_core::BoxError;
 use outpost_proto::external::Address;
 use outpost_security::ExternalTrust;
 use tokio::{
@@ -36,6 +33,7 @@ use tonic::body::Body;
 use super::{ExternalModules, UpstreamMonitor, error::ExternalServerError};
 use crate::{
     context::message::{Request, Response, prepared},
+    executor::{CoalescedWrites, ConnectionTask, PollLoop, StreamExecutor, YieldOnce},
     link::{CONNECTION_WINDOW, MAX_RESET_STREAMS, STREAM_WINDOW, SendError, received_body::ReceivedBody},
 };
 

@@ -9,7 +9,7 @@ use outpost_core::BoxError;
 use outpost_proto::shard::Key;
 
 use super::{Inspection, SweepPass};
-use crate::{live::EntityRuntime, metadata::IndexedValue, transaction::storage::EntityStorage};
+use crate::{instance::EntityRuntime, metadata::IndexedValue, transaction::storage::EntityStorage};
 
 impl EntityRuntime {
     /// Describes the conflict if another entity holds `value`, and will still do so after its own sweep.

@@ -20,7 +20,7 @@ use super::{IndexFailures, with_metadata};
 use crate::{
     delivery::reminders::reminder::SavedReminders,
     error::QueryError,
-    live::EntityRuntime,
+    instance::EntityRuntime,
     metadata::EntityMetadata,
     model::EntityModel,
     query::{ordered::END, plan::QueryPlan, row_index::add_value, value_text},

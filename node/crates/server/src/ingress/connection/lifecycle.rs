@@ -2,7 +2,7 @@
 
 use std::{future::pending, mem, sync::Arc, time::Duration};
 
-use outpost_call::call::{
+use outpost_call::routing::{
     activity::ConnectionActivity,
     cancellation::{CANCEL_GRACE_PERIOD, CallCanceller},
 };

@@ -6,7 +6,6 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method as Verb, StatusCode, Uri, 
 use http_body::Body as _;
 use http_body_util::Full;
 use outpost_call::{
-    call::table::ServiceTable,
     context::{
         compression::Encoding,
         deadline,
@@ -14,6 +13,7 @@ use outpost_call::{
         headers::remove_all,
         message::{Request, Response},
     },
+    routing::table::ServiceTable,
 };
 use outpost_json::{HttpBody, HttpRule, JsonApi, JsonMethod, ReadOptions, UnknownNames, parameters, wrap_json};
 use percent_encoding::percent_decode_str;

@@ -8,9 +8,11 @@ use futures_util::{StreamExt as _, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use http_body::Frame;
 use http_body_util::{Full, StreamBody};
-use outpost_call::context::{
-    error::CallError,
-    message::{PREFIX, Response},
+use outpost_call::{
+    context::{
+        error::CallError,
+        message::{PREFIX, Response},
+    },
     web::error::http_status,
 };
 use serde_json::json;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use data_encoding::BASE64;
 use http::{HeaderMap, HeaderValue, Method, Uri, Version, header, request};
 use hyper::{ext::Protocol, upgrade::OnUpgrade};
-use outpost_call::context::web::{ConnectionInfo, normalized_version};
+use outpost_call::web::{ConnectionInfo, normalized_version};
 use tonic::Status;
 
 use crate::ingress::forwarded;

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use outpost_call::{call::cancellation::CANCEL_GRACE_PERIOD, context::error::CallError};
+use outpost_call::{context::error::CallError, routing::cancellation::CANCEL_GRACE_PERIOD};
 use parking_lot::Mutex;
 use tokio::{
     task::JoinSet,

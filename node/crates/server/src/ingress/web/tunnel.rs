@@ -12,12 +12,12 @@ use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use outpost_call::{
-    call::{activity::ConnectionActivity, cancellation::CANCEL_GRACE_PERIOD},
-    context::{
-        message::{Response, truncated_body},
-        web::frames::{CLOSE, FrameCursor},
+    context::message::{Response, truncated_body},
+    routing::{activity::ConnectionActivity, cancellation::CANCEL_GRACE_PERIOD},
+    web::{
+        frames::{CLOSE, FrameCursor},
+        read_body::ReadBody,
     },
-    host::web::read_body::ReadBody,
 };
 use outpost_security::{ConnectionLifetime, LifetimeEvent};
 use tokio::{
