@@ -40,7 +40,7 @@ pub mod service {
         },
         host::encoded::unknown_method,
     };
-    pub use outpost_entity::delivery::reply::{protobuf_replies, rust_replies};
+    pub use outpost_jobs::reply::{protobuf_replies, rust_replies};
     pub use outpost_module::{
         BuiltService, FactoryInputs, Requirements,
         factory::parameter,

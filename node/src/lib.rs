@@ -128,28 +128,32 @@ pub use outpost_call::observe::{
 pub use outpost_call::routing::receivers::{Receivers, Receives};
 pub use outpost_call::routing::{channel::Channel, handle::Handle, stream::Streaming};
 pub use outpost_core::config::{ConfigSources, Secret};
-pub use outpost_entity::delivery::{
-    call::Call,
-    queue::Queue,
-    reminders::reminder::Reminder,
-    reply::{Reply, ReplyMethod},
-};
 pub use outpost_entity::{
     AsComponent, Collection, CollectionValue, Component, DeletionProgress, DetachedEntity, Entity, EntityState, Index,
-    IndexValue, JobQueue, Outbox, Page, PrefixDeleter, Queries, Query, Topic, Transaction, Versions, WithServices,
+    IndexValue, Page, PrefixDeleter, Queries, Query, Versions, WithServices,
+};
+pub use outpost_jobs::delivery::outcome::Outcome;
+pub use outpost_jobs::queue_options::{JobLimits, Rate};
+pub use outpost_jobs::reminder::Reminder;
+pub use outpost_jobs::{
+    call::Call,
+    queue::Queue,
+    reply::{Reply, ReplyMethod},
+};
+pub use outpost_jobs::{
+    description::{Job, JobAttempt, JobId},
+    output::{JobOutput, OutputWriter},
+};
+pub use outpost_jobs::{
+    job_queue::JobQueue,
+    outbox::{Outbox, Topic},
+    transaction::Transaction,
 };
 #[cfg(feature = "axum")]
 pub use outpost_live::{Presence, PresenceGuard};
 pub use outpost_module::broadcast::inbox::Gap;
-pub use outpost_module::delivery::{
-    cron::{Cron, ParseCronError},
-    outcome::Outcome,
-};
-pub use outpost_module::jobs::{
-    cron::CronJob,
-    description::{Job, JobAttempt, JobId},
-    job_output::{JobOutput, OutputWriter},
-};
+pub use outpost_module::cron::CronJob;
+pub use outpost_module::cron::{Cron, ParseCronError};
 pub use outpost_module::service::{
     envelope::MethodArgs,
     error::{Error, Result},
@@ -159,8 +163,8 @@ pub use outpost_module::service::{
 };
 pub use outpost_module::state::snapshot::{SerdeState, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};
 pub use outpost_module::{
-    Arguments, Broadcast, Budget, Config, Context, Factory, JobLimits, Parameter, ProgramError, Rate, Resource,
-    RestartPolicy, ServiceSet, Services, Shards, StartError, StateClass, Subscription, fence, services,
+    Arguments, Broadcast, Budget, Config, Context, Factory, Parameter, ProgramError, Resource, RestartPolicy,
+    ServiceSet, Services, Shards, StartError, StateClass, Subscription, fence, services,
 };
 pub use outpost_proto::{
     delivery::JobState,
@@ -192,7 +196,7 @@ pub mod prelude {
 
 /// Types for applications that have their own tables, apart from `Db` and `Tx`.
 pub mod sql {
-    pub use outpost_module::messages::{DbTransaction, Messages, Ordered};
+    pub use outpost_jobs::messages::{DbTransaction, Messages, Ordered};
     #[cfg(feature = "sqlx")]
     pub use outpost_sqlx::{IdempotencyKey, Migrations};
 }

@@ -21,13 +21,13 @@ use std::{any::TypeId, fmt::Debug, sync::Arc};
 
 use outpost_call::{context::delivery::RecordedKeys, routing::handle::Handle};
 use outpost_core::debug_fields;
+use outpost_jobs::queue_options::{self, QueueOptions};
 use outpost_module::{
     Budget, BuiltService, EntityLimits, ErasedFactory, Factory, FactoryInputs, Requirements, ServiceSet, Shards,
     StateClass, StateFactory, StateParameter,
     builder_call::{BuilderCall, ModuleOption},
     data::DataOptions,
     factory::{self, Constructor, EventType, IntoServices, ParameterList, Parameters},
-    queue_options::{self, QueueOptions},
     service::definition::{MethodDefinition, ServiceDefinition},
 };
 use outpost_placement::{HostingKind, ReplicaCount};

@@ -34,9 +34,8 @@ use outpost_core::{
     machine::{Runtimes, Threads},
     util::first_value,
 };
-use outpost_module::{
-    Broadcast, StartError, broadcast::hub::BroadcastHub, delivery::running::RunningDeliveries, jobs::runner::JobRunner,
-};
+use outpost_jobs::{delivery::running::RunningDeliveries, runner::JobRunner};
+use outpost_module::{Broadcast, StartError, broadcast::hub::BroadcastHub};
 use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName, shard::abbreviate};
 use outpost_server::{IngressServer, NodeInfo, NodePhase, SocketTracker, moves::DriverCommand};
 use tokio::{

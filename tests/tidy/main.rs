@@ -44,7 +44,7 @@ fn pure_cores_do_no_io() {
         "node/crates/module/src/state/schema/probe.rs",
         "node/crates/module/src/state/unknown_fields.rs",
         "node/crates/entity/src/versions.rs",
-        "node/crates/module/src/delivery/attempts.rs",
+        "node/crates/jobs/src/delivery/retries.rs",
         "node/crates/entity/src/delivery/events/lanes.rs",
         "node/crates/live/src/presence/roster.rs",
         "node/crates/store/src/batch.rs",

@@ -7,7 +7,7 @@ use crate::args::dev::Setting;
 ///
 /// Targets are matched by prefix, so a plain `outpost` would also silence an application named `outpost_demo`.
 const LOG_FILTER: &str = "info,outpost::=warn,outpost_call=warn,outpost_cluster=warn,outpost_core=warn,\
-    outpost_entity=warn,outpost_live=warn,outpost_module=warn,outpost_placement=warn,outpost_postgres=warn,\
+    outpost_entity=warn,outpost_jobs=warn,outpost_live=warn,outpost_module=warn,outpost_placement=warn,outpost_postgres=warn,\
     outpost_security=warn,outpost_server=warn,outpost_sqlite=warn,outpost_sqlx=warn,outpost_store=warn";
 
 #[derive(Debug)]

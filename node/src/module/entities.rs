@@ -5,11 +5,11 @@ use std::{any::TypeId, sync::Arc, time::Duration};
 use outpost_entity::{
     Collection, CollectionValue, DurableModule, EntityState, Index, IndexValue, Versions,
     deletion::delete_hook::{self, DeleteMethod},
-    delivery::queue::{self, Queue},
     entities::{KeyedParts, state_factory},
     query::{collection, index},
     registration::{self, IntoEntityService},
 };
+use outpost_jobs::queue::{self, Queue};
 use outpost_module::{
     FactoryInputs, Shards, StateFactory,
     factory::{Constructor, Parameters},

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outpost_module::{delivery::running::RunningDeliveries, jobs::runner::JobRunner};
+use outpost_jobs::{delivery::running::RunningDeliveries, runner::JobRunner};
 use outpost_server::NodeInfo;
 use tokio::time::{Instant, sleep, timeout_at};
 

@@ -28,7 +28,8 @@ mod transfer;
 use std::{path::Path, time::Duration};
 
 use outpost_cluster::log::LogOptions;
-use outpost_module::{StartError, delivery::routes::MethodRoutes};
+use outpost_jobs::routes::MethodRoutes;
+use outpost_module::StartError;
 use outpost_store::engine::StoreError;
 use tokio::time::{Instant, sleep};
 

@@ -28,11 +28,11 @@ use outpost_core::{
     machine::Threads,
 };
 use outpost_entity::{ProgramModels, StoreCatalog};
-use outpost_module::{
-    SharedValues, StartError, StateFactory,
-    delivery::{attempt::DeliveryPolicy, routes::MethodRoutes, running::RunningDeliveries},
-    supervision::Supervisor,
+use outpost_jobs::{
+    delivery::{engine::DeliveryPolicy, running::RunningDeliveries},
+    routes::MethodRoutes,
 };
+use outpost_module::{SharedValues, StartError, StateFactory, supervision::Supervisor};
 use outpost_placement::{CollectionSchema, HostingKind, Interface, ModuleDeclaration, Notice};
 use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName, options};
 use outpost_security::{ExternalTrust, Reloadable};

@@ -22,15 +22,13 @@ use outpost_core::{
     config::{Configuration, ModuleValues, Settings},
     machine::{ClusterClock, Runtimes, TcpListener},
 };
+use outpost_jobs::{
+    cron::JobScheduler,
+    delivery::engine::DeliveryPolicy,
+    runner::{JobRunner, RunnerParts, tasks},
+};
 use outpost_module::{
-    Limits, LocalProcess, Resources, StartError,
-    broadcast::hub::BroadcastHub,
-    build_resources,
-    delivery::attempt::DeliveryPolicy,
-    jobs::{
-        self,
-        runner::{JobRunner, RunnerParts},
-    },
+    Limits, LocalProcess, Resources, StartError, broadcast::hub::BroadcastHub, build_resources, cron::CronScheduler,
 };
 use outpost_placement::Notice;
 use outpost_proto::id::ModuleName;
@@ -435,9 +433,10 @@ impl<'a> Startup<'a> {
         });
         for module in runnables.values() {
             module.shared.insert(Arc::clone(&runner));
+            module.shared.insert(Arc::new(Box::new(JobScheduler) as Box<dyn CronScheduler>));
         }
         modules.info.jobs.get_or_init(|| Arc::clone(&runner));
-        self.tasks.spawn_on(jobs::run(Arc::clone(&runner)).boxed(), self.runtimes.workers.handle());
+        self.tasks.spawn_on(tasks::run(Arc::clone(&runner)).boxed(), self.runtimes.workers.handle());
         runner
     }
 

@@ -7,8 +7,7 @@ use outpost_call::routing::{
     channel::DeclaredCalls,
     shard::key_field::{KeyReader, ShardLookup},
 };
-use outpost_entity::delivery::routes::OutboxRoutes;
-use outpost_module::delivery::routes::MethodRoutes;
+use outpost_jobs::{outbox_routes::OutboxRoutes, routes::MethodRoutes};
 use outpost_proto::{admin::v1::Subscriber, id::ModuleName, options};
 use prost_reflect::DescriptorPool;
 
@@ -110,6 +109,7 @@ pub(super) fn routes(
         subscribers,
         event_adapters,
         methods: Arc::clone(methods),
+        start_dispatcher: outpost_entity::start_dispatcher,
     })
 }
 

@@ -55,7 +55,7 @@ pub fn clear_entity_defaults(mut module: Module) -> Module {
 
 /// Brings the node's view of the cluster's jobs up to date.
 pub async fn settle_jobs(node: &Node) {
-    outpost_module::jobs::settle(&node.jobs).await;
+    outpost_jobs::runner::tasks::settle(&node.jobs).await;
 }
 
 /// Forces local calls to be encoded and decoded as if they were remote.

@@ -46,11 +46,7 @@ mod versions;
 
 pub use catalog::StoreCatalog;
 pub use deletion::deleter::{DeletionProgress, PrefixDeleter};
-pub use delivery::{
-    job_queue::JobQueue,
-    outbox::{Outbox, Topic},
-    sender::Transaction,
-};
+pub use delivery::{events::start_dispatcher, sample::stored_reminders};
 pub use entities::KeyedService;
 pub use model::{DurableModule, ProgramModels};
 pub use query::{

@@ -11,6 +11,7 @@ use std::{
 };
 
 use outpost_call::context::chain;
+use outpost_jobs::{call::Call, reminder::Reminder};
 use outpost_module::state::{
     error::StateError,
     format::{AnyState, StateFormat},
@@ -24,11 +25,8 @@ use outpost_store::batch::RowValue;
 use serde::{Serialize, de::DeserializeOwned};
 use tonic::Status;
 
-use crate::delivery::{
-    call::Call,
-    reminders::reminder::{EXPIRY, Reminder, SavedReminder},
-};
 use crate::{
+    delivery::reminders::reminder::{EXPIRY, SavedReminder, expiry},
     error::QueryError,
     metadata::{EntityMetadata, PendingRows},
     model::EntityModel,
@@ -326,7 +324,7 @@ impl<T: ?Sized> Entity<T> {
     ///   millisecond.
     /// - `RESOURCE_EXHAUSTED` if the entity already has 128 other reminders.
     pub fn remind(&mut self, name: &str, reminder: impl Into<Reminder>) -> Result<(), Status> {
-        let saved = reminder.into().into_saved(name, &self.key)?;
+        let saved = SavedReminder::new(reminder.into(), name, &self.key)?;
         // Cancel first, so that a reminder can be replaced even when the entity is at the limit.
         self.cancel_reminder(name);
         if self.reminders().len() >= MAX_REMINDERS {
@@ -370,7 +368,7 @@ impl<T: ?Sized> Entity<T> {
     /// # Ok::<_, tonic::Status>(())
     /// ```
     pub fn expire_after(&mut self, delay: Duration) -> Result<(), Status> {
-        self.remind(EXPIRY, Call::expiry(&self.key).after(delay))
+        self.remind(EXPIRY, expiry(&self.key).after(delay))
     }
 
     /// Schedules the entity to be deleted at `time`. In all other respects, this behaves like [`Entity::expire_after`].
@@ -379,7 +377,7 @@ impl<T: ?Sized> Entity<T> {
     ///
     /// Returns `RESOURCE_EXHAUSTED` if the entity already has 128 other reminders.
     pub fn expire_at(&mut self, time: SystemTime) -> Result<(), Status> {
-        self.remind(EXPIRY, Call::expiry(&self.key).at(time))
+        self.remind(EXPIRY, expiry(&self.key).at(time))
     }
 
     /// Cancels the entity's expiry, returning `true` if it had one.

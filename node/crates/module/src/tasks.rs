@@ -166,7 +166,7 @@ impl Tasks {
     }
 
     /// Returns the call context for work that the module initiates itself.
-    pub(crate) fn own_context(&self) -> CallContext {
+    pub fn own_context(&self) -> CallContext {
         CallContext::default().within(CallPath::of(self.0.supervisor.module().as_str()))
     }
 

@@ -12,10 +12,8 @@ use std::{
 use outpost_call::{host::entity_admin::StoreAdmin, routing::module::ModuleInfo};
 use outpost_cluster::{InstanceReport, InstanceStage, Log, Members, NotReadyReason};
 use outpost_core::machine::clock;
-use outpost_module::{
-    jobs::runner::JobRunner,
-    supervision::{Problem, Supervisor},
-};
+use outpost_jobs::runner::JobRunner;
+use outpost_module::supervision::{Problem, Supervisor};
 use outpost_placement::{CompatChecker, MoveLimits};
 use outpost_proto::{
     admin::v1::{self as admin, DescribeResponse},

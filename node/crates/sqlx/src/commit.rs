@@ -8,8 +8,8 @@
 //! message cannot have parameters, and its text ends up in logs. That is why any data is sent ahead of it.
 
 use outpost_core::config::SchemaName;
+use outpost_jobs::messages::Messages;
 use outpost_migrate::text::run;
-use outpost_module::messages::Messages;
 use sqlx::{AssertSqlSafe, PgConnection, Row as _};
 
 use crate::batches::{self, Batches};

@@ -4,10 +4,8 @@ use std::pin::pin;
 
 use futures_util::FutureExt as _;
 use outpost_core::BoxError;
-use outpost_module::{
-    delivery::{cron::Cron, saved_call::CallResult},
-    jobs::cron::CronJob,
-};
+use outpost_jobs::delivery::saved_call::CallResult;
+use outpost_module::cron::{Cron, CronJob};
 use outpost_store::entry::EntryUpdate;
 
 use crate::{Db, Tx, delivery::DeliveryTx};
@@ -69,6 +67,8 @@ impl Db {
             }
             .boxed()
         };
-        context.cron_with_entry(name, cron, Box::new(run))
+        let job = context.declare_cron_job(name);
+        outpost_jobs::cron::schedule(context, name, cron, job.clone(), Box::new(run));
+        job
     }
 }

@@ -18,15 +18,13 @@ use outpost_call::context::{
     stored_result::is_final,
     wire::{Decode, Encode},
 };
+use outpost_jobs::delivery::outcome::{Outcome, check_response_size};
 use outpost_module::{
     SharedValues,
-    delivery::{
-        outcome::{Outcome, check_response_size},
-        saved_call::delivered_entry,
-    },
     service::{
         envelope::{JsonRequest, MethodArgs},
         error::hide_cause,
+        metadata::delivered_entry,
     },
 };
 use outpost_store::entry::{EntryId, EntryUpdate};

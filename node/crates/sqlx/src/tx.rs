@@ -8,10 +8,11 @@ use std::{
 };
 
 use futures_util::future::{BoxFuture, OptionFuture};
-use outpost_call::context::open_transactions::OpenTransaction;
+use outpost_call::context::{chain::AfterCommit, open_transactions::OpenTransaction};
 use outpost_core::{config::SchemaName, debug_fields};
+use outpost_jobs::messages::{DbTransaction, Messages, Ordered};
 use outpost_migrate::text::server_error;
-use outpost_module::messages::{DbTransaction, Messages, Ordered};
+use outpost_module::CommitHooks;
 use outpost_postgres::PrimaryFollower;
 use outpost_proto::shard::{AsKey, Key};
 use sqlx::{Acquire, PgConnection, Postgres, Transaction, postgres::PgSeverity};
@@ -201,6 +202,12 @@ impl Tx {
     fn lend(&mut self) -> &mut Transaction<'static, Postgres> {
         self.batches.record(&mut self.transaction, self.messages.position());
         &mut self.transaction
+    }
+}
+
+impl CommitHooks for Tx {
+    fn after_commit(&mut self, send: AfterCommit) {
+        self.messages.after_commit(send);
     }
 }
 

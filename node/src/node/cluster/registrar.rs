@@ -5,10 +5,8 @@ use std::{collections::BTreeMap, fmt::Display, sync::Arc, time::Duration};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use outpost_cluster::Log;
 use outpost_core::machine::Threads;
-use outpost_entity::{
-    ProgramModels,
-    delivery::sample::{StoredCall, stored_calls},
-};
+use outpost_entity::ProgramModels;
+use outpost_jobs::sample::{StoredCall, stored_calls};
 use outpost_module::{StartError, service::definition::ServiceDefinition};
 use outpost_placement::{
     Command, CompatChecker, Incompatibility, Interface, Override, Registration, Rejection, State,
@@ -273,7 +271,13 @@ impl Registrar {
             |method: &str| self.rust_services.iter().find(|(_, it)| method.split('/').nth(1) == Some(it.name));
         let with_entities = self.rust_services.iter().filter(|(_, service)| service.has_entities);
         let modules: Vec<&str> = with_entities.map(|(module, _)| module.as_str()).collect();
-        let sample = stored_calls(database, &modules, |method| service_of(method).is_some());
+        let sample = async {
+            let mut calls = stored_calls(database, |method| service_of(method).is_some()).await?;
+            for module in modules {
+                calls.extend(outpost_entity::stored_reminders(database, module).await?);
+            }
+            Ok::<_, StoreError>(calls)
+        };
         let calls = self.workers.around(sample).await.map_err(|error| {
             StartError::Store(format!(
                 "failed to check the stored calls: {error}; restart the node once the store is reachable"

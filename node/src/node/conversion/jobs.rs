@@ -6,10 +6,13 @@ use std::{collections::HashSet, time::Duration};
 
 use indexmap::IndexMap;
 use outpost_call::context::reads::id_of;
-use outpost_module::{
-    delivery::{attempts, cron::Cron, routes::MethodRoutes},
-    jobs::{cron_id, description::JobId, runner::id_problem},
+use outpost_jobs::{
+    delivery::retries,
+    description::JobId,
+    routes::MethodRoutes,
+    runner::{id_problem, queue_state::cron_id},
 };
+use outpost_module::cron::Cron;
 use outpost_proto::{
     delivery::{Attempts, JobState},
     id::Timestamp,
@@ -157,9 +160,9 @@ impl<'a> JobConverter<'a> {
             },
         };
         let mut history = Attempts { is_dead_letter: entry.is_dead_letter, ..entry.attempts() };
-        let holds_key = attempts::awaits_retry(&history) && queue.is_some_and(|queue| queue.is_ordered == Some(true));
+        let holds_key = retries::awaits_retry(&history) && queue.is_some_and(|queue| queue.is_ordered == Some(true));
         // The outbox doesn't record the start of a first attempt, so a reply must not claim that there was none (INV-26).
-        if entry.id.has_reply() && job.due_at <= self.now && !attempts::may_have_run(&history) {
+        if entry.id.has_reply() && job.due_at <= self.now && !retries::may_have_run(&history) {
             history.count = 1;
         }
         let converted = ConvertedJob::new(job, history);

@@ -17,13 +17,13 @@ use std::{
 use futures_util::FutureExt as _;
 use outpost_call::context::panics::panic_text;
 use outpost_core::BoxError;
+use outpost_jobs::call::{Call, Moment};
 use outpost_module::data::{DeleteHook, StateType};
 use outpost_proto::shard::Key;
 use tokio::time::timeout;
 use tonic::Status;
 
 use crate::{
-    delivery::call::{Call, Moment},
     entities::KeyedParts,
     instance::EntityRuntime,
     transaction::storage::EntityStorage,

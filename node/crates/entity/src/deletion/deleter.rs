@@ -4,7 +4,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use outpost_call::{context::chain, host::entity_admin::PrefixScope};
 use outpost_core::machine::ClusterClock;
-use outpost_module::{FactoryInputs, Parameter, Requirements, jobs::runner::JobRunner};
+use outpost_jobs::runner::JobRunner;
+use outpost_module::{FactoryInputs, Parameter, Requirements};
 use outpost_proto::{
     delivery::JOBS_MODULE,
     shard::{AsKey, HashRange, Key, MAX_KEY},
@@ -32,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// such as refunds, use `Module::on_delete`. A deletion runs in the background, and continues
 /// after moves and crashes.
 ///
-/// It also removes the jobs whose ID, [queue key](crate::delivery::queue::Queue::key) or receiving entity has the prefix,
+/// It also removes the jobs whose ID, [queue key](outpost_jobs::queue::Queue::key) or receiving entity has the prefix,
 /// along with their output, and cancels those that are running.
 ///
 /// Within about a second, the prefix is *blocked*: calls to its keys fail with `NOT_FOUND`, and events and one-way calls

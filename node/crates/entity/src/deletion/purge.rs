@@ -16,10 +16,8 @@ use std::time::Duration;
 use futures_util::{FutureExt as _, future::join_all};
 use indexmap::IndexSet;
 use outpost_core::BoxError;
-use outpost_module::{
-    jobs::runner::JobRunner,
-    supervision::{Problem, Supervisor},
-};
+use outpost_jobs::runner::JobRunner;
+use outpost_module::supervision::{Problem, Supervisor};
 use outpost_proto::{
     id::ModuleName,
     shard::{HashRange, Key},

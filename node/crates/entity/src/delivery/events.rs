@@ -28,10 +28,12 @@ use outpost_call::{
     routing::channel::Channel,
 };
 use outpost_core::machine::probes::{self, SafetyRule};
-use outpost_module::{
-    FactoryInputs,
-    delivery::{attempt::DeliveryEngine, source::SupervisedSource},
+use outpost_jobs::{
+    call::Call,
+    delivery::{engine::DeliveryEngine, source::SupervisedSource},
+    outbox_routes::{OutboxBacklog, OutboxRoutes},
 };
+use outpost_module::FactoryInputs;
 use outpost_proto::{
     admin::v1::{Backlog, DeliveriesResponse, change_deliveries_request::Action},
     delivery::DeliveryKind,
@@ -52,7 +54,6 @@ use tokio::{
 };
 use tonic::Status;
 
-use super::{call::Call, routes::OutboxRoutes};
 use batch::DeliveryBatch;
 use claims::KnownClaims;
 use deadlines::DeadlineWatch;
@@ -111,6 +112,26 @@ pub(crate) struct StagedEntries<'a> {
     pub(crate) entries: Vec<Arc<OutboxEntry>>,
     /// Whether the store confirmed that the entries were written.
     pub(crate) is_saved: bool,
+}
+
+/// Starts the dispatcher of an instance, if that has an outbox and durable entities.
+pub fn start_dispatcher(inputs: &mut FactoryInputs) -> Option<Arc<dyn OutboxBacklog>> {
+    Some(Dispatcher::of(inputs)?)
+}
+
+impl OutboxBacklog for Dispatcher {
+    fn check_backlog(&self, method: &str) -> Result<(), Status> {
+        let limit = self.engine.policy.max_backlog;
+        let receiver = self.routes.methods.module_of(method);
+        if self.lanes.lock().pending(receiver) < limit {
+            return Ok(());
+        }
+        let shard = self.engine.context.module();
+        Err(Status::resource_exhausted(format!(
+            "outbox backlog is full: `{shard}` has {limit} pending calls to `{receiver}` (`delivery.max_backlog`); \
+             run `outpost delivery list` for details"
+        )))
+    }
 }
 
 impl Dispatcher {
@@ -213,20 +234,6 @@ impl Dispatcher {
         }
         *self.scanned_revision.lock() = Some(revision);
         Ok(())
-    }
-
-    /// Returns an error if the target module, the one that implements `method`, has a full delivery backlog.
-    pub(crate) fn check_backlog(&self, method: &str) -> Result<(), Status> {
-        let limit = self.engine.policy.max_backlog;
-        let receiver = self.routes.methods.module_of(method);
-        if self.lanes.lock().pending(receiver) < limit {
-            return Ok(());
-        }
-        let shard = self.engine.context.module();
-        Err(Status::resource_exhausted(format!(
-            "outbox backlog is full: `{shard}` has {limit} pending calls to `{receiver}` (`delivery.max_backlog`); \
-             run `outpost delivery list` for details"
-        )))
     }
 
     /// Records that an attempt was cut short by something other than its method or its timeout.

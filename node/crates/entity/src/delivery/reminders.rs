@@ -26,10 +26,8 @@ use outpost_call::{
     },
 };
 use outpost_core::debug_fields;
-use outpost_module::{
-    Context,
-    delivery::{attempt::DeliveryEngine, source::SupervisedSource},
-};
+use outpost_jobs::delivery::{engine::DeliveryEngine, source::SupervisedSource};
+use outpost_module::Context;
 use outpost_proto::{
     admin::v1::{Backlog, DeliveriesResponse, change_deliveries_request::Action},
     delivery::{ALL_DELIVERIES, DeliveryKind},

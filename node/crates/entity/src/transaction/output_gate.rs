@@ -22,12 +22,12 @@ use outpost_call::context::{
     pending_commit::{CommitConfirmer, PendingCommit},
 };
 use outpost_core::debug_fields;
+use outpost_jobs::call::Call;
 use outpost_proto::id::ModuleName;
 use parking_lot::Mutex;
 
 use super::storage::PreparedChange;
-use crate::delivery::{call::Call, reminders::reminder::SavedReminder};
-use crate::metadata::EntityMetadata;
+use crate::{delivery::reminders::reminder::SavedReminder, metadata::EntityMetadata};
 
 /// Size of a group's collection rows and outgoing calls at which it stops accepting changes, in bytes.
 const MAX_GROUP_BYTES: usize = 1 << 20;

@@ -3,7 +3,7 @@
 use outpost_call::context::{
     caller::BaggageId, fingerprint::Fingerprint, retry_id::RetryId, stored_result::StoredResult, wire::Encode,
 };
-use outpost_module::delivery::routes::MethodRoutes;
+use outpost_jobs::routes::MethodRoutes;
 use outpost_store::batch::{CallDigest, StoredResponse};
 use tonic::{Status, metadata::MetadataMap};
 use twox_hash::XxHash3_64;

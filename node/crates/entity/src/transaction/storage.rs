@@ -20,14 +20,8 @@ use outpost_core::{
     BoxError,
     machine::probes::{self, SafetyRule},
 };
-use outpost_module::{
-    Context,
-    delivery::routes::MethodRoutes,
-    fence::FenceError,
-    jobs::{cancellation, runner::JobRunner},
-    state::format::StateFormat,
-    supervision::Problem,
-};
+use outpost_jobs::{call::Call, cancellation, new_job, routes::MethodRoutes, runner::JobRunner};
+use outpost_module::{Context, fence::FenceError, state::format::StateFormat, supervision::Problem};
 use outpost_proto::shard::Key;
 use outpost_store::{
     batch::{CallDigest, EntityChange, Row, SkipReason, StoredResponse},
@@ -48,9 +42,7 @@ use super::{
 };
 use crate::{
     delivery::{
-        call::Call,
         events::{Dispatcher, StagedEntries},
-        new_job,
         reminders::reminder::{SavedReminders, earliest_needed},
     },
     erased::{BoxedEntity, StateCodec},

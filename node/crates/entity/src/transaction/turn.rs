@@ -38,13 +38,8 @@ use outpost_call::{
     routing::shard::key_field,
 };
 use outpost_core::machine::probes::{self, SafetyRule};
-use outpost_module::{
-    delivery::{
-        outcome::{Outcome, check_response_size},
-        saved_call::delivered_entry,
-    },
-    supervision::Incident,
-};
+use outpost_jobs::delivery::outcome::{Outcome, check_response_size};
+use outpost_module::{service::metadata::delivered_entry, supervision::Incident};
 use outpost_proto::{
     cluster::v1::entity_chain,
     shard::{AsKey, Key},

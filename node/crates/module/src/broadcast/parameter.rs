@@ -10,7 +10,7 @@ use std::{
 
 use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
 use outpost_call::context::{
-    chain::{self, CommitOutcome},
+    chain::{self, AfterCommit, CommitOutcome},
     reads::ReadLog,
     wire::Event,
 };
@@ -29,12 +29,28 @@ use super::{
 };
 use crate::{
     Context,
-    messages::DbTransaction,
     service::refusal::{MaybeRefusal, ServiceError},
 };
 
 /// Maximum encoded size of a broadcast message, in bytes.
 const MAX_MESSAGE_SIZE: usize = 1 << 20;
+
+/// The part of a SQL transaction that broadcasts need. Applications name its subtrait, `DbTransaction`.
+#[doc(hidden)]
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a transaction that can send messages",
+    note = "begin the transaction with `outpost::Db::begin`, and pass `&mut tx`; for any other, use `outpost::sql::Messages`",
+    note = "a nested sqlx transaction cannot send messages; send them on the `Tx` once that has committed"
+)]
+pub trait CommitHooks {
+    fn after_commit(&mut self, send: AfterCommit);
+}
+
+impl<T: CommitHooks> CommitHooks for &mut T {
+    fn after_commit(&mut self, send: AfterCommit) {
+        (**self).after_commit(send);
+    }
+}
 
 /// A pub/sub topic that delivers messages to all current subscribers, on any node.
 ///
@@ -146,7 +162,7 @@ impl<M: Event> Broadcast<M> {
         Ok(())
     }
 
-    /// Sends a message to all subscribers of `key` once a SQL transaction has committed.
+    /// Sends a message to all subscribers of `key` once a SQL transaction has committed. `tx` is any `DbTransaction`.
     ///
     /// If the transaction rolls back, the message is discarded. If its outcome is unknown, subscribers receive a [`Gap`].
     ///
@@ -168,8 +184,8 @@ impl<M: Event> Broadcast<M> {
     ///
     /// # Errors
     /// Returns the errors of [`Broadcast::send`].
-    pub fn send_in(&self, tx: &mut impl DbTransaction, key: &(impl AsKey + ?Sized), message: M) -> Result<(), Status> {
-        tx.messages().0.after_commit(Box::new(self.prepare(bounded_key(key), message)?));
+    pub fn send_in(&self, tx: &mut impl CommitHooks, key: &(impl AsKey + ?Sized), message: M) -> Result<(), Status> {
+        tx.after_commit(Box::new(self.prepare(bounded_key(key), message)?));
         Ok(())
     }
 

@@ -18,7 +18,7 @@ use super::{
     codec::{Codec, Unsendable},
     metadata::CallMetadata,
 };
-use crate::{delivery::saved_call::delivered_entry, state::error::JsonError};
+use crate::{service::metadata::delivered_entry, state::error::JsonError};
 
 /// The initial capacity of the buffer for a message, in bytes.
 const USUAL_SIZE: usize = 256;

@@ -1,10 +1,10 @@
 //! The [`CallMetadata`] parameter of a Rust method.
 
 use http::HeaderMap;
-use outpost_call::context::idempotency;
+use outpost_call::context::{headers, idempotency};
+use outpost_store::entry::EntryId;
+use prost::Message as _;
 use tonic::metadata::MetadataMap;
-
-use crate::delivery::saved_call::delivered_entry;
 
 /// The headers of the call that a method is serving.
 ///
@@ -72,4 +72,9 @@ impl AsRef<HeaderMap> for CallMetadata {
     fn as_ref(&self) -> &HeaderMap {
         self.0.as_ref()
     }
+}
+
+/// Returns the stored call that a request delivers, if any.
+pub fn delivered_entry(metadata: &MetadataMap) -> Option<EntryId> {
+    EntryId::decode(metadata.get_bin(headers::OUTBOX_ENTRY)?.to_bytes().ok()?).ok()
 }

@@ -1,7 +1,7 @@
 //! Admin API handlers that list, retry and cancel jobs. Jobs are rows in the store, so any node can serve these requests.
 
 use outpost_call::host::deliveries::DeliverySelector;
-use outpost_module::jobs::runner::JobRunner;
+use outpost_jobs::runner::JobRunner;
 use outpost_placement::Notice;
 use outpost_proto::{
     admin::v1::{

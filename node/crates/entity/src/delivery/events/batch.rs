@@ -11,9 +11,9 @@ use outpost_core::{
     machine::probes::{self, SafetyRule},
     util::Backoff,
 };
-use outpost_module::delivery::{
-    attempts::{self, DeliveryOutcome},
+use outpost_jobs::delivery::{
     outcome::Outcome,
+    retries::{self, DeliveryOutcome},
     saved_call::CallResult,
 };
 use outpost_proto::delivery::Attempts;
@@ -178,7 +178,7 @@ impl DeliveryBatch {
                     return self.end(entry, dispatcher.failure(entry, &attempts, status));
                 }
                 self.report(entry, &attempts);
-                if attempts::is_deferred(&attempts) {
+                if retries::is_deferred(&attempts) {
                     // Reading the entry again reschedules it without counting the wait as lag.
                     return StreamStatus::Retry(Duration::ZERO);
                 }

@@ -4,9 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use outpost_core::machine::probes::{self, SafetyRule};
-use outpost_module::delivery::{
-    attempts,
+use outpost_jobs::delivery::{
     outcome::{self, Outcome},
+    retries,
 };
 use outpost_proto::{delivery::Attempts, shard::Key};
 use outpost_store::{
@@ -28,7 +28,7 @@ impl Dispatcher {
         if self.is_transactional(entry) {
             return Outcome::Failed(status);
         }
-        let may_have_run = attempts::may_have_run(history) || !self.lanes.lock().has_full_history(&entry.id);
+        let may_have_run = retries::may_have_run(history) || !self.lanes.lock().has_full_history(&entry.id);
         if may_have_run { Outcome::Unknown(status) } else { Outcome::Failed(status) }
     }
 

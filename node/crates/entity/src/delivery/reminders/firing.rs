@@ -7,9 +7,9 @@ use std::{sync::Arc, time::Duration};
 
 use http::HeaderMap;
 use outpost_call::context::error::CallError;
-use outpost_module::delivery::{
-    attempt::{Deliverable, DeliveryError, DeliveryInfo, DeliveryOverrides, MAX_CALL_GRACE},
-    attempts::DeliveryOutcome,
+use outpost_jobs::delivery::{
+    engine::{Deliverable, DeliveryError, DeliveryInfo, DeliveryOverrides, MAX_CALL_GRACE},
+    retries::DeliveryOutcome,
     saved_call::{self, SavedCall},
     source::MISSING_METHOD_PREFIX,
 };

@@ -1,10 +1,15 @@
-//! The [`Reminder`] type and its persisted representation.
+//! The persisted representation of a [`Reminder`].
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use outpost_call::host::deliveries::DeliverySelector;
-use outpost_module::delivery::{attempt, cron::Cron};
+use outpost_jobs::{
+    call::{Call, CallOptions, Moment},
+    delivery::engine,
+    reminder::{Recurrence, Reminder},
+};
+use outpost_module::cron::Cron;
 use outpost_proto::{
     admin::v1::Delivery,
     delivery::{Attempts, DeliveryKind},
@@ -14,120 +19,14 @@ use outpost_proto::{
 use prost::Message;
 use tonic::Status;
 
-use crate::delivery::call::{Call, CallOptions, Moment};
-
 /// Prefix that marks a call ID as belonging to a reminder.
 const ID_PREFIX: &str = "outpost-reminder-";
 /// Name of the built-in reminder that deletes its entity. It has no method.
 pub(crate) const EXPIRY: &str = "outpost.expiry";
 
-/// A durable timer that calls one of an entity's own methods at a later time.
-///
-/// Pass a [`Call`] to [`Entity::remind`](crate::Entity::remind), as in `WalletCall::release(&request).after(delay)`, to
-/// have it fire once. [`Call::every`] and [`Call::cron`] make it repeat.
-///
-/// # Delivery guarantees
-///
-/// A reminder fires at least once, and never before its due time according to the cluster clock. It is completed in the
-/// same commit as the method's changes. If the method returns an error, panics or times out, the reminder is retried
-/// with exponential backoff.
-///
-/// After `delivery.max_attempts` failed attempts, a periodic reminder skips to its next occurrence and a one-shot
-/// reminder is dead-lettered. Any reminder that is interrupted by three crashes is also dead-lettered. Use
-/// `outpost delivery` to list, retry or discard dead letters.
-///
-/// # Examples
-///
-/// ```
-/// # use std::time::Duration;
-/// # use outpost_docs::v1::{Name, counter_server::CounterCall};
-/// # let mut tally = outpost::Entity::detached("ada", 0);
-/// let add = CounterCall::add(&Name { name: "ada".into() });
-/// tally.remind("bonus", add.after(Duration::from_secs(3600)))?;
-/// assert!(tally.cancel_reminder("bonus"));
-/// # Ok::<_, tonic::Status>(())
-/// ```
-#[derive(Debug, Clone)]
-#[must_use]
-pub struct Reminder {
-    call: Call,
-    recurrence: Option<Recurrence>,
-}
-
-#[derive(Debug, Clone)]
-enum Recurrence {
-    Every(Duration),
-    Cron(String),
-}
-
-impl<Req, Res, const METHOD: u32> From<Call<Req, Res, METHOD>> for Reminder {
-    fn from(call: Call<Req, Res, METHOD>) -> Self {
-        Self { call: call.untyped(), recurrence: None }
-    }
-}
-
-impl Call {
-    /// Returns the call for an [`EXPIRY`] reminder.
-    pub(crate) fn expiry(key: &Key) -> Self {
-        Self::from_parts(String::new(), Some(key.clone()), Bytes::new(), String::new())
-    }
-}
-
-impl<Req, Res, const METHOD: u32> Call<Req, Res, METHOD> {
-    /// Converts this call into a reminder that fires every `period`.
-    ///
-    /// The reminder first fires after one period, unless a start time was set with [`Call::after`] or [`Call::at`]. If
-    /// several periods are missed during an outage, it fires only once to catch up and then continues on its original
-    /// schedule.
-    pub fn every(self, period: Duration) -> Reminder {
-        Reminder { recurrence: Some(Recurrence::Every(period)), ..self.into() }
-    }
-
-    /// Converts this call into a reminder that fires on a cron schedule.
-    ///
-    /// If a start time was set with [`Call::after`] or [`Call::at`], the reminder first fires then. If several
-    /// occurrences are missed during an outage, it fires only once to catch up.
-    pub fn cron(self, cron: &Cron) -> Reminder {
-        Reminder { recurrence: Some(Recurrence::Cron(cron.to_string())), ..self.into() }
-    }
-}
-
-impl Reminder {
-    pub(crate) fn into_saved(self, name: &str, entity: &Key) -> Result<SavedReminder, Status> {
-        self.call.check_encoded()?;
-        let Call { method, key, request, trace, mut options, .. } = self.call;
-        let start = options.start.take();
-        if options != CallOptions::default() {
-            return Err(Status::internal(format!(
-                "invalid reminder `{name}`: `reply_to`, `within`, `unordered` and `priority` only apply to one-way calls and jobs"
-            )));
-        }
-        if key.as_ref() != Some(entity) {
-            return Err(Status::internal(format!(
-                "invalid reminder `{name}`: the request key must match the entity's key ({entity:?})"
-            )));
-        }
-        let name = name.to_owned();
-        let mut saved = SavedReminder { name, id: rand::random(), method, request, ..SavedReminder::default() };
-        match self.recurrence {
-            // Only one-shot reminders continue the caller's trace. With a periodic one, the trace would never end.
-            None => saved.trace = trace,
-            Some(Recurrence::Cron(cron)) => saved.cron = cron,
-            Some(Recurrence::Every(period)) if millis(period) > 0 => saved.every_ms = millis(period),
-            Some(Recurrence::Every(_)) => {
-                let name = saved.name;
-                return Err(Status::internal(format!("invalid reminder `{name}`: the period must be at least 1 ms")));
-            }
-        }
-        let (due_ms, is_delay) = match start {
-            None => (saved.every_ms, true),
-            // For a cron schedule, a delay of zero stands for its next occurrence.
-            Some(Moment::After(delay)) if !saved.cron.is_empty() => (millis(delay).max(1), true),
-            Some(Moment::After(delay)) => (millis(delay), true),
-            Some(Moment::At(time)) => (time.0, false),
-        };
-        Ok(SavedReminder { due_ms, is_delay, ..saved })
-    }
+/// Returns the call for an [`EXPIRY`] reminder.
+pub(crate) fn expiry(key: &Key) -> Call {
+    Call::from_parts(String::new(), Some(key.clone()), Bytes::new(), String::new())
 }
 
 fn millis(duration: Duration) -> u64 {
@@ -175,6 +74,42 @@ pub(crate) struct SavedReminders {
 }
 
 impl SavedReminder {
+    pub(crate) fn new(reminder: Reminder, name: &str, entity: &Key) -> Result<Self, Status> {
+        reminder.call.check_encoded()?;
+        let Call { method, key, request, trace, mut options, .. } = reminder.call;
+        let start = options.start.take();
+        if options != CallOptions::default() {
+            return Err(Status::internal(format!(
+                "invalid reminder `{name}`: `reply_to`, `within`, `unordered` and `priority` only apply to one-way calls and jobs"
+            )));
+        }
+        if key.as_ref() != Some(entity) {
+            return Err(Status::internal(format!(
+                "invalid reminder `{name}`: the request key must match the entity's key ({entity:?})"
+            )));
+        }
+        let name = name.to_owned();
+        let mut saved = Self { name, id: rand::random(), method, request, ..Self::default() };
+        match reminder.recurrence {
+            // Only one-shot reminders continue the caller's trace. With a periodic one, the trace would never end.
+            None => saved.trace = trace,
+            Some(Recurrence::Cron(cron)) => saved.cron = cron,
+            Some(Recurrence::Every(period)) if millis(period) > 0 => saved.every_ms = millis(period),
+            Some(Recurrence::Every(_)) => {
+                let name = saved.name;
+                return Err(Status::internal(format!("invalid reminder `{name}`: the period must be at least 1 ms")));
+            }
+        }
+        let (due_ms, is_delay) = match start {
+            None => (saved.every_ms, true),
+            // For a cron schedule, a delay of zero stands for its next occurrence.
+            Some(Moment::After(delay)) if !saved.cron.is_empty() => (millis(delay).max(1), true),
+            Some(Moment::After(delay)) => (millis(delay), true),
+            Some(Moment::At(time)) => (time.0, false),
+        };
+        Ok(Self { due_ms, is_delay, ..saved })
+    }
+
     /// Returns the approximate memory usage in bytes, counting both the entity's copy and the schedule's.
     pub(crate) fn size(&self) -> usize {
         2 * (size_of::<Self>() + self.encoded_len())
@@ -284,7 +219,7 @@ pub(crate) fn earliest_needed(reminders: &[SavedReminder]) -> Option<Timestamp> 
 
 /// Extracts the firing ID from a call ID, or returns `None` if the call was not made by a reminder.
 pub(crate) fn parse_firing_id(call_id: &str) -> Option<&str> {
-    attempt::idempotency_key(call_id).filter(|firing| firing.starts_with(ID_PREFIX))
+    engine::idempotency_key(call_id).filter(|firing| firing.starts_with(ID_PREFIX))
 }
 
 #[cfg(test)]
@@ -304,7 +239,7 @@ mod tests {
         const HOUR_MS: u64 = 3_600_000;
         let first_due = |call: Call| {
             let hourly = call.cron(&Cron::new("0 * * * *", "UTC").unwrap());
-            let mut saved = hourly.into_saved("report", &Key::new("ada")).unwrap();
+            let mut saved = SavedReminder::new(hourly, "report", &Key::new("ada")).unwrap();
             saved.resolve_delay(|| Timestamp(100));
             saved.due_ms
         };

@@ -3,8 +3,8 @@
 use std::{borrow::Cow, mem, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
-use outpost_module::delivery::{
-    attempt::{Deliverable, DeliveryError, DeliveryInfo, DeliveryOverrides},
+use outpost_jobs::delivery::{
+    engine::{Deliverable, DeliveryError, DeliveryInfo, DeliveryOverrides},
     saved_call::{CallResult, SavedCall, request_headers},
     source::MISSING_METHOD_PREFIX,
 };

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use indexmap::{IndexMap, IndexSet};
-use outpost_module::delivery::attempts;
+use outpost_jobs::delivery::retries;
 use outpost_proto::{delivery::Attempts, id::Timestamp};
 use outpost_store::{
     entry::{EntryId, OutboxEntry},
@@ -50,7 +50,7 @@ pub(in crate::delivery::events) fn time_to_attempt(
     time: Timestamp,
 ) -> Duration {
     let start = entry.not_before.map_or(Duration::ZERO, |start| start.saturating_duration_since(time));
-    attempts::time_to_retry(history, time).max(start).min(time_to_expiry(entry, time))
+    retries::time_to_retry(history, time).max(start).min(time_to_expiry(entry, time))
 }
 
 /// Returns the time until an entry expires, or [`Duration::MAX`] if it has no deadline.
@@ -302,7 +302,7 @@ impl Bucket {
                 self.scan_at(now + RECHECK_DELAY, stream.get(1).map(|next| next.due_at()));
             } else if !delay.is_zero() {
                 // Like a delayed call, a deferred one doesn't lag until it is due.
-                let due_at = if attempts::is_deferred(&history) { time.saturating_add(delay) } else { first.due_at() };
+                let due_at = if retries::is_deferred(&history) { time.saturating_add(delay) } else { first.due_at() };
                 self.scan_at(now + delay, Some(due_at));
             } else {
                 self.inbox.extend_from_slice(stream);

@@ -1,0 +1,428 @@
+//! The state that a node's workers, attempts and background tasks share, and the notices that wake them.
+
+mod backlog;
+pub(crate) mod claimed_attempt;
+mod housekeeping;
+mod method;
+mod pacer;
+mod planner;
+pub mod queue_state;
+mod streams;
+mod sweeper;
+pub mod tasks;
+mod transition;
+pub(crate) mod worker;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    sync::Arc,
+    time::Duration,
+};
+
+use indexmap::{IndexMap, IndexSet};
+use outpost_call::routing::{channel::Channel, table::ServiceTable};
+use outpost_core::{debug_fields, machine::ClusterClock};
+use outpost_module::{Broadcast, Context, LocalProcess, broadcast::hub::BroadcastHub, supervision::Supervisor};
+use outpost_placement::State;
+use outpost_proto::{
+    delivery::JOBS_MODULE,
+    id::{Incarnation, ModuleName, NodeId},
+};
+use outpost_store::{
+    jobs::{claims::LimitGroup, row::NewJob},
+    node_store::NodeStore,
+};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, Semaphore, watch},
+    time::sleep,
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    delivery::engine::DeliveryPolicy,
+    output::writer::{AttemptOutput, OutputNotice},
+    queue_options::QueueOptions,
+    routes::MethodRoutes,
+};
+use queue_state::QueueState;
+
+/// Minimum interval between a node's notices, each of which makes the other nodes query the store.
+const NOTICE_INTERVAL: Duration = Duration::from_millis(10);
+/// The broadcast key of all notices.
+const NOTICE_KEY: &str = "jobs";
+/// Maximum number of revocations in a notice. Those of cancelled jobs are repeated by the next sweep.
+const MAX_REVOCATIONS: usize = 500;
+/// Number of followers that can read a long output at the same time.
+const CATCH_UP_TURNS: usize = 4;
+/// Maximum length of a job's ID, in bytes.
+const MAX_ID_LEN: usize = 256;
+
+/// Tells the other nodes that jobs have changed in the store.
+#[derive(Clone, PartialEq, prost::Message)]
+struct JobNotice {
+    #[prost(string, tag = "1")]
+    node: String,
+    /// The queues that may have jobs to claim.
+    #[prost(string, repeated, tag = "2")]
+    queues: Vec<String>,
+    #[prost(bool, tag = "3")]
+    has_cancellations: bool,
+    #[prost(message, repeated, tag = "4")]
+    revocations: Vec<Revocation>,
+}
+
+/// Says that the store has cancelled or replaced some attempts, for the sake of a node that cannot reach the store.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Revocation {
+    #[prost(sfixed64, tag = "1")]
+    pub(crate) claim: i64,
+    /// The only job of the claim that is affected, if any.
+    #[prost(string, optional, tag = "2")]
+    pub(crate) job: Option<String>,
+}
+
+impl prost::Name for JobNotice {
+    const NAME: &str = "Changed";
+    const PACKAGE: &str = "outpost.jobs";
+}
+
+/// The parts of a node that a [`JobRunner`] uses.
+pub struct RunnerParts {
+    pub store: Arc<NodeStore>,
+    /// Whether the store runs even if no job needs it.
+    pub has_store: bool,
+    /// Whether the program declares anything that has to do with jobs. It can still register cron jobs if it doesn't.
+    pub uses_jobs: bool,
+    pub routes: Arc<MethodRoutes>,
+    pub policy: Arc<DeliveryPolicy>,
+    pub clock: ClusterClock,
+    pub process: LocalProcess,
+    pub states: watch::Receiver<Arc<State>>,
+    pub table: Arc<ServiceTable>,
+    pub topics: Arc<BroadcastHub>,
+    pub supervisors: Vec<Arc<Supervisor>>,
+}
+
+/// A node's part in running the cluster's jobs.
+pub struct JobRunner {
+    pub store: Arc<NodeStore>,
+    pub(crate) has_store: bool,
+    /// Whether the program can have jobs other than cron jobs.
+    pub has_method_jobs: bool,
+    pub routes: Arc<MethodRoutes>,
+    pub policy: Arc<DeliveryPolicy>,
+    pub clock: ClusterClock,
+    pub(crate) process: LocalProcess,
+    pub(crate) states: watch::Receiver<Arc<State>>,
+    pub(crate) channel: Channel,
+    pub(crate) supervisors: Vec<Arc<Supervisor>>,
+    /// Cancelled once the node has a use for jobs. Until then, it neither polls the store nor follows its peers.
+    pub(crate) needed: CancellationToken,
+    pub(crate) stopping: CancellationToken,
+    queues: Mutex<BTreeMap<String, Arc<QueueState>>>,
+    /// The queues of methods that have no worker yet.
+    new_queues: Mutex<Vec<Arc<QueueState>>>,
+    on_new_queue: Notify,
+    pub(crate) claims: Mutex<LocalClaims>,
+    notices: Broadcast<JobNotice>,
+    pub(crate) output_notices: Broadcast<OutputNotice>,
+    pub(crate) catch_up_turns: Semaphore,
+    unsent: Mutex<JobNotice>,
+    on_unsent: Notify,
+    pub(crate) changed_streams: Mutex<IndexSet<Vec<u8>>>,
+    pub(crate) on_changed_stream: Notify,
+    pub(crate) sweep_now: Notify,
+    pub(crate) count_now: Notify,
+    /// Held during a census, so that an older one cannot overwrite the result of a newer one.
+    pub(crate) counting: tokio::sync::Mutex<()>,
+}
+
+debug_fields!(JobRunner {});
+
+/// The claims that this process knows it has. Any other claim in its name belongs to nobody.
+#[derive(Debug, Default)]
+pub(crate) struct LocalClaims {
+    /// The claims whose statements have not returned yet.
+    pub(crate) in_flight: IndexSet<i64>,
+    /// The attempts by their job's ID and their claim.
+    pub(crate) attempts: IndexMap<(String, i64), Arc<AttemptOutput>>,
+}
+
+/// Returns an error message if an application cannot choose this ID for a job.
+pub fn id_problem(id: &str) -> Option<String> {
+    if id.is_empty() || id.len() > MAX_ID_LEN {
+        Some(format!("job ID is {} bytes; expected 1 to {MAX_ID_LEN}", id.len()))
+    } else if id.contains(char::is_control) {
+        Some(format!("job ID {id:?} contains a control character"))
+    } else if queue_state::is_reserved_id(id) {
+        Some(format!("job ID {id:?} is reserved; choose one that starts with neither `cron:` nor `reply:`"))
+    } else {
+        None
+    }
+}
+
+impl JobRunner {
+    pub fn new(parts: RunnerParts) -> Arc<Self> {
+        let needed = CancellationToken::new();
+        if parts.uses_jobs {
+            needed.cancel();
+        }
+        Arc::new(Self {
+            store: parts.store,
+            has_store: parts.has_store,
+            has_method_jobs: parts.uses_jobs,
+            routes: parts.routes,
+            policy: parts.policy,
+            clock: parts.clock,
+            process: parts.process,
+            states: parts.states,
+            channel: Channel::new(parts.table),
+            supervisors: parts.supervisors,
+            needed,
+            stopping: CancellationToken::new(),
+            queues: Mutex::default(),
+            new_queues: Mutex::default(),
+            on_new_queue: Notify::new(),
+            claims: Mutex::default(),
+            notices: Broadcast::of(&parts.topics),
+            output_notices: Broadcast::of(&parts.topics),
+            catch_up_turns: Semaphore::new(CATCH_UP_TURNS),
+            unsent: Mutex::default(),
+            on_unsent: Notify::new(),
+            changed_streams: Mutex::default(),
+            on_changed_stream: Notify::new(),
+            sweep_now: Notify::new(),
+            count_now: Notify::new(),
+            counting: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// Returns the runner of the node that a module instance is on.
+    pub fn of(context: &Context) -> Arc<Self> {
+        context.shared.get().expect("the node registers its job runner with every module")
+    }
+
+    /// Returns `true` if the node enqueues or runs jobs.
+    pub fn is_in_use(&self) -> bool {
+        self.needed.is_cancelled()
+    }
+
+    /// Returns the random ID of the cluster's store.
+    pub fn store_id(&self) -> String {
+        self.states.borrow().store.id.clone()
+    }
+
+    /// Keeps the node from starting any more attempts at the jobs of methods.
+    pub fn stop_claiming(&self) {
+        self.stopping.cancel();
+    }
+
+    pub(crate) fn me(&self) -> &NodeId {
+        &self.process.me.node
+    }
+
+    /// Returns the supervisor of the module that runs a queue's jobs.
+    ///
+    /// If this version has no such module, the first one stands in, so that the jobs are still reported.
+    pub(crate) fn supervisor_of(&self, queue: &str) -> &Arc<Supervisor> {
+        let module = queue_state::cron_name(queue).map_or_else(|| self.routes.module_of(queue), |(module, _)| module);
+        self.supervisors.iter().find(|it| it.module().as_str() == module).unwrap_or(&self.supervisors[0])
+    }
+
+    pub fn module_of(&self, queue: &str) -> &ModuleName {
+        self.supervisor_of(queue).module()
+    }
+
+    pub(crate) fn options(&self, queue: &str) -> Option<&QueueOptions> {
+        self.routes.queues.get(queue).map(AsRef::as_ref)
+    }
+
+    /// Returns the queues that share the limits of the given one, including itself.
+    pub fn limit_group(&self, options: &QueueOptions) -> LimitGroup {
+        let name = options.limits_owner();
+        let members = self.routes.queues.values().filter(|other| other.limits_owner() == name);
+        LimitGroup { name: name.to_owned(), queues: members.map(|other| other.method.clone()).collect() }
+    }
+
+    pub(crate) fn queue(&self, name: &str) -> Arc<QueueState> {
+        let mut queues = self.queues.lock();
+        if let Some(queue) = queues.get(name) {
+            return Arc::clone(queue);
+        }
+        let queue = Arc::new(QueueState::new(name, self.module_of(name).clone()));
+        queues.insert(name.to_owned(), Arc::clone(&queue));
+        if !queue.is_cron() {
+            self.new_queues.lock().push(Arc::clone(&queue));
+            self.on_new_queue.notify_one();
+        }
+        queue
+    }
+
+    pub(crate) fn queues(&self) -> Vec<Arc<QueueState>> {
+        self.queues.lock().values().cloned().collect()
+    }
+
+    /// Waits for queues of methods that have no worker yet, and returns each of them once.
+    pub(crate) async fn next_method_queues(&self) -> Vec<Arc<QueueState>> {
+        self.on_new_queue.notified().await;
+        mem::take(&mut *self.new_queues.lock())
+    }
+
+    /// Returns the number of a queue's unfinished jobs as of the last census.
+    pub fn pending(&self, queue: &str) -> u64 {
+        self.queue(queue).stats.lock().counts.pending()
+    }
+
+    /// Returns the nodes that host a queue's module, or `None` if it has not been placed.
+    ///
+    /// A cron job only runs on the shard that owns hash 0. There is always exactly one such shard, even after a split.
+    pub(crate) fn hosts(&self, queue: &QueueState) -> Option<BTreeSet<NodeId>> {
+        let state = self.states.borrow();
+        let mut shards: Vec<_> = state.shards.of(queue.module.as_str()).into_iter().map(|(shard, _)| shard).collect();
+        if shards.is_empty() {
+            shards.push(&queue.module);
+        } else if queue.is_cron() {
+            shards.truncate(1);
+        }
+        let mut hosts = None;
+        for assignment in shards.into_iter().filter_map(|shard| state.assignments.get(shard)) {
+            hosts.get_or_insert_with(BTreeSet::new).extend(assignment.hosts().into_iter().cloned());
+        }
+        hosts
+    }
+
+    /// Returns `true` if this node's worker is expected to act on a queue's wakes.
+    pub(crate) fn has_worker(&self, queue: &QueueState) -> bool {
+        if !queue.is_cron() {
+            return true;
+        }
+        queue.has_cron_handler.get().is_some() && self.hosts(queue).is_some_and(|hosts| hosts.contains(self.me()))
+    }
+
+    /// Returns `true` if the queue is not paused, and the other nodes would respect a claim of this process.
+    pub(crate) fn may_claim(&self, queue: &str) -> bool {
+        let is_paused = self.states.borrow().is_paused(queue);
+        !is_paused && self.live_processes().contains(&self.process.me)
+    }
+
+    /// Returns the members of the cluster whose leases have not run out.
+    pub(crate) fn live_processes(&self) -> BTreeSet<Incarnation> {
+        // Hold one channel's lock at a time, since another thread writes to both.
+        let mut processes: BTreeSet<_> = self.states.borrow().incarnations().collect();
+        let silent = self.process.silent.borrow();
+        processes.retain(|process| !silent.contains(process));
+        processes
+    }
+
+    /// Returns `true` if this is the first of the live nodes, which does what only one of them has to.
+    pub(crate) fn is_first_node(&self) -> bool {
+        self.live_processes().first() == Some(&self.process.me)
+    }
+
+    /// Returns `true` if this version can run the jobs of a method.
+    pub(crate) fn has_method(&self, method: &str) -> bool {
+        !self.channel.lacks_method(method) || self.routes.reply_fallback(method).is_some()
+    }
+
+    /// Returns `true` if a job belongs to a deleted tenant (INV-24).
+    ///
+    /// For a job that one of the tenant's own entities has enqueued, the deletion of that entity decides.
+    pub fn is_deleted(&self, job: &NewJob) -> bool {
+        let tombstones = self.store.tombstones().borrow();
+        let is_covered = |key: &[u8]| tombstones.covers(JOBS_MODULE, self.store.future_modules(), key);
+        let has_deleted_id = !queue_state::is_reserved_id(&job.id) && is_covered(job.id.as_bytes());
+        (has_deleted_id || is_covered(&job.key)) && !is_covered(&job.sender_key)
+    }
+
+    /// Tells all nodes that a queue may have jobs to claim.
+    pub fn announce(&self, queue: &str) {
+        self.wake(queue);
+        let mut unsent = self.unsent.lock();
+        if !unsent.queues.iter().any(|known| known == queue) {
+            unsent.queues.push(queue.to_owned());
+            self.on_unsent.notify_one();
+        }
+    }
+
+    /// Tells all nodes about a job that may have been enqueued.
+    pub fn announce_job(&self, job: &NewJob) {
+        if job.stream.is_empty() {
+            self.announce(&job.queue);
+        } else {
+            self.announce_stream(&job.stream);
+        }
+        if job.deadline.is_some() {
+            self.sweep_now.notify_one();
+        }
+    }
+
+    /// Tells all nodes that jobs may have been cancelled or deleted.
+    pub fn announce_cancellation(&self) {
+        self.sweep_now.notify_one();
+        self.unsent.lock().has_cancellations = true;
+        self.on_unsent.notify_one();
+    }
+
+    pub(crate) fn announce_revocation(&self, revocation: Revocation) {
+        let mut unsent = self.unsent.lock();
+        if unsent.revocations.len() < MAX_REVOCATIONS && !unsent.revocations.contains(&revocation) {
+            unsent.revocations.push(revocation);
+            self.on_unsent.notify_one();
+        }
+    }
+
+    fn abort_revoked(&self, revocation: &Revocation) {
+        for ((id, claim), output) in &self.claims.lock().attempts {
+            if *claim == revocation.claim && revocation.job.as_ref().is_none_or(|job| job == id) {
+                output.aborted.cancel();
+            }
+        }
+    }
+
+    /// Makes the node take part in running jobs from now on.
+    pub(crate) fn activate(&self) {
+        self.needed.cancel();
+    }
+
+    fn wake(&self, queue: &str) {
+        self.queue(queue).wake();
+        self.count_now.notify_one();
+    }
+
+    /// Broadcasts what has been announced. Never returns.
+    pub(crate) async fn send_notices(&self) {
+        loop {
+            self.on_unsent.notified().await;
+            let notice = JobNotice { node: self.me().to_string(), ..mem::take(&mut *self.unsent.lock()) };
+            // The notice is far below the size limit, so the error can be ignored.
+            let _ = self.notices.send(NOTICE_KEY, notice);
+            sleep(NOTICE_INTERVAL).await;
+        }
+    }
+
+    /// Acts on the notices of other nodes. Never returns.
+    pub(crate) async fn receive_notices(&self) {
+        let mut notices = self.notices.subscribe(NOTICE_KEY).await;
+        // The census finds whatever was announced before the subscription, or during a gap.
+        self.count_now.notify_one();
+        loop {
+            match notices.recv().await {
+                Ok(notice) if notice.node == self.me().as_str() => {}
+                Ok(notice) => {
+                    for queue in &notice.queues {
+                        self.wake(queue);
+                    }
+                    for revocation in &notice.revocations {
+                        self.abort_revoked(revocation);
+                    }
+                    if notice.has_cancellations {
+                        self.sweep_now.notify_one();
+                    }
+                }
+                Err(_gap) => self.count_now.notify_one(),
+            }
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Runs jobs by calling their method.
+
+use std::{borrow::Cow, sync::Arc};
+
+use futures_util::future::BoxFuture;
+use outpost_core::machine::ClusterClock;
+use outpost_module::supervision::Supervisor;
+use outpost_proto::id::ModuleName;
+use outpost_store::entry::{EntryId, REPLY_LANE};
+
+use super::{
+    JobRunner,
+    claimed_attempt::{ExecutionError, JobExecutor, JobRequest},
+    queue_state::QueueState,
+};
+use crate::delivery::{
+    engine::{AttemptHost, DeliveryOverrides},
+    saved_call::{CallResult, SavedCall, request_headers},
+};
+
+/// Calls a method on behalf of the node, so that attempts outlive the module's instances.
+pub(crate) struct MethodExecutor {
+    runner: Arc<JobRunner>,
+    supervisor: Arc<Supervisor>,
+    method: String,
+}
+
+impl MethodExecutor {
+    pub(crate) fn new(runner: &Arc<JobRunner>, queue: &QueueState) -> Self {
+        let supervisor = Arc::clone(runner.supervisor_of(&queue.name));
+        Self { runner: Arc::clone(runner), supervisor, method: queue.name.clone() }
+    }
+
+    /// Returns the call to make. A reply goes to the service's fallback method if its own method is missing.
+    fn target<'a>(&self, entry: &'a EntryId) -> Cow<'a, EntryId> {
+        if entry.receiver == REPLY_LANE
+            && self.runner.channel.lacks_method(&self.method)
+            && let Some(fallback) = self.runner.routes.reply_fallback(&self.method)
+        {
+            return Cow::Owned(EntryId { method: fallback.clone(), ..entry.clone() });
+        }
+        Cow::Borrowed(entry)
+    }
+}
+
+#[async_trait::async_trait]
+impl AttemptHost for MethodExecutor {
+    fn module(&self) -> &ModuleName {
+        self.supervisor.module()
+    }
+
+    fn clock(&self) -> &ClusterClock {
+        &self.runner.clock
+    }
+
+    fn serves(&self) -> bool {
+        !self.runner.stopping.is_cancelled()
+    }
+
+    async fn draining(&self) {
+        self.runner.stopping.cancelled().await;
+    }
+}
+
+#[async_trait::async_trait]
+impl JobExecutor for MethodExecutor {
+    /// Jobs run where their module does. Any node can call an external module, or ask for a pool that has no hosts.
+    fn may_claim(&self, queue: &QueueState) -> bool {
+        let runner = &self.runner;
+        let is_host = runner.hosts(queue).is_some_and(|hosts| hosts.is_empty() || hosts.contains(runner.me()));
+        is_host && self.serves() && runner.has_method(&self.method)
+    }
+
+    fn spawn(&self, attempt: BoxFuture<'static, ()>) {
+        self.runner.policy.running.spawn(attempt);
+    }
+
+    fn overrides(&self) -> DeliveryOverrides {
+        DeliveryOverrides::of(self.runner.options(&self.method))
+    }
+
+    async fn execute(&self, request: JobRequest<'_>) -> Result<CallResult, ExecutionError> {
+        let JobRequest { row, entry, call_id, timeout } = request;
+        let entry = self.target(entry);
+        let payload = &row.job.payload;
+        let call = SavedCall {
+            method: &entry.method,
+            request: &payload.request,
+            trace: &payload.trace,
+            call_id,
+            timeout,
+            headers: request_headers(&entry, call_id),
+        };
+        let sender = ModuleName::parse(&row.job.sender).unwrap_or_else(|_| ModuleName::node());
+        let response = call.send(&self.supervisor, &self.runner.channel.on_behalf_of(sender), "delivery").await;
+        response.interpret(&entry).map_err(|error| ExecutionError {
+            error,
+            is_interruption: response.is_interruption(),
+            status: Some(response.status),
+        })
+    }
+}

@@ -1,0 +1,115 @@
+//! A node's state for one queue, which its worker, its attempts and the census share.
+
+use std::sync::OnceLock;
+
+use outpost_proto::id::{ModuleName, Timestamp};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+/// Start of the ID of a cron job, which is also the name of its queue.
+const CRON_PREFIX: &str = "cron:";
+/// Start of the ID of a job that delivers a reply.
+pub(crate) const REPLY_PREFIX: &str = "reply:";
+
+pub fn cron_id(module: &str, name: &str) -> String {
+    format!("{CRON_PREFIX}{module}:{name}")
+}
+
+/// Returns the module and the name of a cron job, or `None` if `queue` is the path of a method.
+pub(crate) fn cron_name(queue: &str) -> Option<(&str, &str)> {
+    queue.strip_prefix(CRON_PREFIX)?.split_once(':')
+}
+
+pub fn is_reply_id(id: &str) -> bool {
+    id.starts_with(REPLY_PREFIX)
+}
+
+pub(crate) fn is_reserved_id(id: &str) -> bool {
+    id.starts_with(CRON_PREFIX) || is_reply_id(id)
+}
+
+#[derive(Debug)]
+pub(crate) struct QueueState {
+    pub(crate) name: String,
+    /// The module that runs the jobs, and under whose name they are reported.
+    pub(crate) module: ModuleName,
+    /// Set for a cron job once an instance on this node has registered it.
+    pub(crate) has_cron_handler: OnceLock<()>,
+    /// Number of times that the worker has been woken.
+    wakes: watch::Sender<u64>,
+    /// The last wake that the worker has acted on, and the time at which it continues by itself.
+    pub(crate) progress: watch::Sender<(u64, Option<Timestamp>)>,
+    pub(crate) stats: Mutex<QueueStats>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct QueueStats {
+    /// Number of attempts on this node whose methods are running.
+    pub(crate) executing: u32,
+    /// Number of jobs that this node has claimed, including those whose results it is still storing.
+    pub(crate) claimed: u32,
+    /// Whether the worker is waiting for an attempt to end.
+    pub(crate) is_full: bool,
+    /// Whether an attempt has failed to reach its method since the worker's last claim.
+    pub(crate) is_refused: bool,
+    pub(crate) delivered: u64,
+    pub(crate) interrupted: u64,
+    pub(crate) counts: QueueCounts,
+}
+
+/// The unfinished jobs of a queue in the whole cluster, as of the last census.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct QueueCounts {
+    pub(crate) scheduled: u64,
+    pub(crate) blocked: u64,
+    pub(crate) ready: u64,
+    pub(crate) running: u64,
+    pub(crate) dead_letters: u64,
+    /// The earliest time from which a waiting job counts as overdue.
+    pub(crate) since: Option<Timestamp>,
+    pub(crate) error: String,
+}
+
+impl QueueCounts {
+    pub(crate) fn pending(&self) -> u64 {
+        self.scheduled + self.blocked + self.ready + self.running + self.dead_letters
+    }
+}
+
+impl QueueState {
+    pub(crate) fn new(name: &str, module: ModuleName) -> Self {
+        Self {
+            name: name.to_owned(),
+            module,
+            has_cron_handler: OnceLock::new(),
+            wakes: watch::Sender::new(1),
+            progress: watch::Sender::default(),
+            stats: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn is_cron(&self) -> bool {
+        cron_name(&self.name).is_some()
+    }
+
+    /// Makes the worker look for jobs.
+    pub(crate) fn wake(&self) {
+        self.wakes.send_modify(|wakes| *wakes += 1);
+    }
+
+    pub(crate) fn wakes(&self) -> watch::Receiver<u64> {
+        self.wakes.subscribe()
+    }
+
+    /// Returns `true` if the worker has yet to act on a wake.
+    pub(crate) fn is_behind(&self) -> bool {
+        *self.wakes.borrow() > self.progress.borrow().0
+    }
+
+    pub(crate) async fn wake_and_wait(&self) {
+        self.wake();
+        let wake = *self.wakes.borrow();
+        // This cannot fail, because `self` owns the sender.
+        let _ = self.progress.subscribe().wait_for(|(handled, _)| *handled >= wake).await;
+    }
+}

@@ -1,0 +1,213 @@
+//! Claims the jobs of one queue while the node has room for them.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::{FutureExt as _, future::OptionFuture};
+use outpost_proto::id::Timestamp;
+use outpost_store::{
+    engine::StoreError,
+    jobs::{claims::ClaimRequest, row::JobRow},
+};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    JobRunner,
+    claimed_attempt::{ClaimedAttempt, JobExecutor},
+    planner::{self, Capacity},
+    queue_state::QueueState,
+};
+use crate::queue_options::QueueOptions;
+
+/// Number of attempts with one key that a node runs at a time, unless their queue has a concurrency limit.
+const ATTEMPTS_PER_KEY: u32 = 256;
+/// Number of attempts that a node runs at a time for all keys of a queue, unless it has a concurrency limit.
+const ATTEMPTS_PER_QUEUE: u32 = 1024;
+/// Number of attempts below which a node claims more jobs, if their method takes a `Tx`.
+///
+/// Most of them wait for a connection, so the node can afford to claim this many at once instead of a few at a time.
+const ATTEMPTS_PER_SQL_QUEUE: u32 = 64;
+/// Number of jobs whose results a node can still be storing when it claims more.
+const MAX_UNSAVED: u32 = 1024;
+/// Size of the first claim. It doubles while the queue has a backlog, which lets the other nodes get their share.
+const MIN_BATCH: u32 = 16;
+const MAX_BATCH: u32 = 256;
+/// Delay after a failed claim, or while the node's clock is not trusted.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Delay before the next claim if jobs are not reaching their method.
+const REFUSED_DELAY: Duration = Duration::from_millis(100);
+
+struct Worker {
+    runner: Arc<JobRunner>,
+    queue: Arc<QueueState>,
+    executor: Arc<dyn JobExecutor>,
+    batch: u32,
+    /// The key whose turn is next.
+    next_key: Vec<u8>,
+}
+
+/// Runs a queue's jobs whenever the executor is willing to. Never returns.
+pub(crate) async fn run(runner: Arc<JobRunner>, queue: Arc<QueueState>, executor: Arc<dyn JobExecutor>) {
+    let mut wakes = queue.wakes();
+    let mut worker = Worker { runner, queue, executor, batch: MIN_BATCH, next_key: Vec::new() };
+    loop {
+        let wake = *wakes.borrow_and_update();
+        let may_claim = worker.may_claim();
+        let mut next = None;
+        if may_claim {
+            next = worker.claim().await;
+        }
+        worker.queue.progress.send_replace((wake, next));
+        let clock = &worker.runner.clock;
+        tokio::select! {
+            _ = wakes.changed() => {}
+            Some(()) = OptionFuture::from(next.map(|next| clock.reaches(next))) => {}
+            () = worker.may_claim_changes(may_claim) => {}
+        }
+    }
+}
+
+/// Registers a claim as in flight until it is dropped.
+struct PendingClaim {
+    runner: Arc<JobRunner>,
+    claim: i64,
+}
+
+impl Drop for PendingClaim {
+    fn drop(&mut self) {
+        self.runner.claims.lock().in_flight.swap_remove(&self.claim);
+    }
+}
+
+impl Worker {
+    fn may_claim(&self) -> bool {
+        self.runner.may_claim(&self.queue.name) && self.executor.may_claim(&self.queue)
+    }
+
+    async fn may_claim_changes(&self, from: bool) {
+        let mut states = self.runner.states.clone();
+        let mut silent = self.runner.process.silent.clone();
+        loop {
+            tokio::select! {
+                Ok(()) = states.changed() => {}
+                Ok(()) = silent.changed() => {}
+                else => std::future::pending().await,
+            }
+            if self.may_claim() != from {
+                return;
+            }
+        }
+    }
+
+    /// Returns the number of further jobs that the node has room for. If that is 0, the next attempt to end wakes us.
+    fn room(&self) -> u32 {
+        let options = self.runner.options(&self.queue.name);
+        let mut stats = self.queue.stats.lock();
+        let busy = stats.executing.max(stats.claimed.saturating_sub(MAX_UNSAVED));
+        let room = if let Some(limit) = options.and_then(|it| it.limits.concurrency) {
+            limit.saturating_sub(busy)
+        } else if self.runner.routes.sql_methods.contains(&self.queue.name) {
+            if busy < ATTEMPTS_PER_SQL_QUEUE { ATTEMPTS_PER_SQL_QUEUE } else { 0 }
+        } else if options.is_some_and(|it| it.key.is_some()) {
+            ATTEMPTS_PER_QUEUE.saturating_sub(busy)
+        } else {
+            ATTEMPTS_PER_KEY.saturating_sub(busy)
+        };
+        stats.is_full = room == 0;
+        room
+    }
+
+    /// Claims and starts one batch of jobs. Returns the time at which to continue unless something wakes us earlier.
+    async fn claim(&mut self) -> Option<Timestamp> {
+        if std::mem::take(&mut self.queue.stats.lock().is_refused) {
+            self.batch = MIN_BATCH;
+            sleep(REFUSED_DELAY).await;
+        }
+        let count = self.room().min(self.batch);
+        if count == 0 {
+            return None;
+        }
+        let runner = Arc::clone(&self.runner);
+        // A stopping node waits for the claim, so that the jobs are released rather than abandoned.
+        let _token = runner.policy.running.token();
+        let pending = PendingClaim { runner: Arc::clone(&runner), claim: rand::random() };
+        runner.claims.lock().in_flight.insert(pending.claim);
+        let name = self.queue.name.clone();
+        let trusted = runner.clock.trusted();
+        let request = ClaimRequest {
+            queue: &name,
+            process: &runner.process.me,
+            claim: pending.claim,
+            now: runner.clock.now(),
+            promote_until: trusted.unwrap_or_default(),
+        };
+        let claimed = match runner.options(&name).filter(|options| options.is_limited()) {
+            Some(options) => self.claim_limited(options, &request, count).await,
+            None => runner.store.claim_jobs(&request, count).await,
+        };
+        let retry_at = runner.clock.now().saturating_add(RETRY_DELAY);
+        let Ok((jobs, next)) = claimed else {
+            // The claim may have been stored anyway. The node's health probe reports the failure.
+            runner.sweep_now.notify_one();
+            return Some(retry_at);
+        };
+
+        let has_more = jobs.len() as u32 == count;
+        self.batch = if has_more { MAX_BATCH.min(self.batch * 2) } else { MIN_BATCH };
+        for job in jobs {
+            let attempt = ClaimedAttempt::new(&runner, &self.queue, &self.executor, job);
+            self.executor.spawn(attempt.run().boxed());
+        }
+        if has_more {
+            return Some(Timestamp::MIN);
+        }
+        if trusted.is_none() { next.map(|next| next.max(retry_at)) } else { next }
+    }
+
+    /// Reads the queue's keys, a page at a time, until some of them may start jobs.
+    async fn claim_limited(
+        &mut self,
+        options: &QueueOptions,
+        request: &ClaimRequest<'_>,
+        count: u32,
+    ) -> Result<(Vec<JobRow>, Option<Timestamp>), StoreError> {
+        let runner = &self.runner;
+        let group = runner.limit_group(options);
+        let hosts = runner.hosts(&self.queue).map_or(1, |hosts| hosts.len().max(1)) as u32;
+        let capacity =
+            Capacity { jobs: count, per_key: options.limits.concurrency.unwrap_or(ATTEMPTS_PER_KEY * hosts) };
+        let first_key = self.next_key.clone();
+        let mut next = None;
+        loop {
+            let started_at = Instant::now();
+            let snapshot = runner.store.snapshot_queue(request, &group, &self.next_key, count).await?;
+            let plan = planner::plan(options, &snapshot, capacity, runner.clock.now());
+            next = [next, snapshot.next_due, plan.opens_at].into_iter().flatten().min();
+            if let Some(last_key) = &plan.last_key {
+                let jobs = runner.store.claim_planned(request, &group, &plan.claims).await?;
+                let has_lost_race = jobs.is_empty();
+                if !has_lost_race {
+                    self.next_key = [last_key, &[0][..]].concat();
+                }
+                if has_lost_race || (snapshot.is_truncated && !plan.is_exhausted) {
+                    next = Some(Timestamp::MIN);
+                }
+                return Ok((jobs, next));
+            }
+            let Some(last) = snapshot.keys.last() else { return Ok((Vec::new(), next)) };
+            if plan.is_exhausted || !snapshot.is_truncated {
+                return Ok((Vec::new(), next));
+            }
+            let page_start = std::mem::replace(&mut self.next_key, [&last.key, &[0][..]].concat());
+            if has_passed(&page_start, &self.next_key, &first_key) {
+                return Ok((Vec::new(), next));
+            }
+            // All of these keys are held back, and there can be thousands more. Leave the database time for other work.
+            sleep(started_at.elapsed()).await;
+        }
+    }
+}
+
+/// Returns `true` if going from `from` to `to`, and wrapping around if necessary, arrives at `key` or goes past it.
+fn has_passed(from: &[u8], to: &[u8], key: &[u8]) -> bool {
+    if from < to { from < key && key <= to } else { from < key || key <= to }
+}
