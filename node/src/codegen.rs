@@ -26,6 +26,7 @@ pub use outpost_call::{
     },
     routing::route::{Route, box_stream},
 };
+#[cfg(feature = "entities")]
 pub use outpost_entity::{EntityServer, EntityService, GeneratedServers, KeyedService, read_entity, write_entity};
 pub use outpost_json::generated as json;
 pub use outpost_module::{DirectAccess, Limits, built};

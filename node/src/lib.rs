@@ -1,70 +1,99 @@
-//! A framework for building modular monoliths that can scale out into a cluster.
+//! Transactional jobs, live pages and movable modules, on top of axum and sqlx.
 //!
-//! With Outpost, you write a single Rust program made up of modules, each of which has [Rust services](macro@service),
-//! [tonic] services or an HTTP router. Run it as one process, and calls between modules are plain function calls. Run it
-//! on several nodes, and you can move modules between them at runtime, without changing any code.
+//! Keep your routers, your queries and your PostgreSQL, and add:
 //!
-//! Outpost provides:
-//!
-//! - **Location-transparent calls.** A typed [`Handle`] calls a module directly when it is in the same process, and
-//!   over gRPC when it is not.
-//! - **Your own SQL.** One sqlx transaction commits rows, jobs and events, and their handlers take effect exactly once.
-//! - **Live migration.** Modules and their in-memory [`State`] move between nodes while serving traffic.
-//! - **Virtual actors.** [Entities](Module::entities) are addressed by key, loaded on demand and sharded across the
-//!   cluster.
-//! - **Durable state.** Entity methods are transactional, and their changes can be persisted to SQLite or PostgreSQL.
-//! - **Queries.** An [`Index`] lists entities or keeps a value unique, and a [`Collection`] holds an entity's history.
-//!   Both are written in the entity's transaction, and can be watched for changes.
-//! - **A transactional outbox.** Events published to a [`Topic`] are committed atomically with the state change, and
-//!   then delivered with retries and dead-lettering.
-//! - **Timers and pub/sub.** Schedule work with a [`Reminder`] or a [`CronJob`], and push live updates to subscribers
-//!   with [`Broadcast`].
+//! - **Transactional jobs.** One transaction commits a row and its jobs, and a job's own transaction commits exactly
+//!   once. You don't need a queue server.
+//! - **Live pages.** A `GET` handler runs again when its data changes, and every open page updates.
+//! - **Modules that can move.** Write one program and run it as a monolith, in which calls between modules are plain
+//!   function calls. When a module needs its own machine, move it there while it runs.
+//! - **Entities**, for a key that everyone writes at once, or for a stateful session.
 //!
 //! # Example
 //!
-//! The following is a complete program that stores a durable counter for each name. You can generate a similar project
-//! with `outpost new NAME --entities`, or one that uses SQL tables with `outpost new NAME`.
+//! This program takes orders, brews each of them in a background job, and shows the count on a live page. It needs the
+//! `sqlx` feature. `outpost new NAME` generates a similar project.
 //!
 //! ```no_run
+//! use axum::extract::State;
+//! use axum::response::{Html, Redirect};
+//! use axum::{Router, routing::get};
 //! use outpost::prelude::*;
 //!
-//! struct Counter;
+//! #[derive(Clone, Dependencies)]
+//! struct Site {
+//!     db: Db,
+//!     jobs: JobQueue<BaristaHandle>,
+//!     changes: Broadcast<()>,
+//! }
+//!
+//! /// Runs again whenever "orders" changes, on any node.
+//! async fn show(live: Live, site: State<Site>) -> web::Result<Html<String>> {
+//!     live.depends_on(&site.changes, "orders");
+//!     let count = sqlx::query_scalar("SELECT count(served_by) FROM orders");
+//!     let served: i64 = count.fetch_one(&site.db).await?;
+//!     Ok(Html(format!(
+//!         r#"<script src="/outpost-live.js" defer></script>
+//!         <h1>Coffees served: {served}</h1>
+//!         <form method="post" hx-boost="true"><button>Order</button></form>"#
+//!     )))
+//! }
+//!
+//! /// Commits the row and its job together.
+//! async fn order(site: State<Site>) -> web::Result<Redirect> {
+//!     let mut tx = site.db.begin().await?;
+//!     let insert = sqlx::query_scalar("INSERT INTO orders (drink) VALUES ('Coffee') RETURNING id");
+//!     let id = insert.fetch_one(&mut *tx).await?;
+//!     site.jobs.enqueue_in(&mut tx, BaristaCall::brew(id))?;
+//!     tx.commit().await?;
+//!     Ok(Redirect::to("/"))
+//! }
+//!
+//! struct Barista {
+//!     changes: Broadcast<()>,
+//! }
 //!
 //! #[outpost::service]
-//! impl Counter {
-//!     pub async fn get(&self, count: &Entity<u64>) -> u64 {
-//!         **count
+//! impl Barista {
+//!     /// Takes effect exactly once, even if a node crashes.
+//!     pub async fn brew(&self, tx: &mut Tx, order: i64) -> outpost::Result<()> {
+//!         let update = sqlx::query("UPDATE orders SET served_by = 'Ada' WHERE id = $1");
+//!         update.bind(order).execute(&mut **tx).await?;
+//!         self.changes.send_in(tx, "orders", ())?;
+//!         Ok(())
 //!     }
+//! }
 //!
-//!     pub async fn add(&self, count: &mut Entity<u64>, amount: u64) -> u64 {
-//!         **count = count.saturating_add(amount);
-//!         **count
-//!     }
+//! async fn site(site: Site) -> Result<Router, BoxError> {
+//!     Ok(Router::new().route("/", get(show).post(order)).with_state(site))
 //! }
 //!
 //! fn main() -> std::process::ExitCode {
-//!     let counter = Module::entities("counter", || Counter).public_methods(["get", "add"]);
-//!     App::new("app", "1.0.0").add(counter).main()
+//!     App::new("cafe", "1.0.0")
+//!         .add(Module::web("site", site))
+//!         .add(Module::service("barista", |changes| Barista { changes }))
+//!         .main()
 //! }
 //! ```
 //!
-//! `cargo run` serves the counter over gRPC and JSON on port 7000. To try it as a cluster, run `outpost dev` to start
-//! three local nodes, then `outpost move counter --to node-2` to move the module while it is serving requests.
+//! Run `outpost dev` to start three local nodes, and `outpost move barista --to node-2` to move a module while it is
+//! working.
 //!
 //! # Concepts
 //!
 //! | Term | Description | See |
 //! |---|---|---|
 //! | Application | A set of modules, together with a command-line interface | [`App`] |
-//! | Module | A named unit of placement, with a factory that builds services or a router | [`Module`] |
+//! | Module | A named unit of placement, with a factory that builds services or a router | [`Module`], [`macro@service`] |
 //! | Node | A running instance of the application. Every node runs the same program | [`Node`] |
+//! | Transaction | SQL that commits jobs and events along with its rows | `Db`, `Tx`, [`sql`] |
+//! | Job | A call that is saved now and run later, with retries | [`JobQueue`], [`Queue`], [`CronJob`] |
+//! | Event | A message that is committed with a change, and then delivered to each subscriber | [`Topic`], [`Outbox`] |
+//! | Live page | A page that updates when what it has read changes | `web::Live`, `Presence` |
+//! | Broadcast | Pub/sub messages that are only sent to current subscribers | [`Broadcast`] |
 //! | Handle | A typed client that calls a module wherever it is running | [`Handle`] |
 //! | State | Data that moves with a module. Its class determines what survives a crash | [`State`], [`StateClass`] |
-//! | Entity | A virtual actor: the state for one key, with a single writer at a time | [`Module::entities`], [`Entity`] |
-//! | Index | Values of entities, kept sorted for queries | [`Index`], [`Queries`] |
-//! | Collection | Ordered rows that belong to one entity | [`Collection`] |
-//! | Event | A message that is committed with a state change and delivered afterwards | [`Topic`], [`Outbox`] |
-//! | Broadcast | Pub/sub messages that are only sent to current subscribers | [`Broadcast`] |
+//! | Entity | The state of one key, with a single writer, its indexes and its reminders | [`Module::entities`], [`Entity`] |
 //!
 //! A module declares its dependencies as parameters of its factory. See [`Module::new`] for the supported types.
 //!
@@ -72,9 +101,10 @@
 //!
 //! | Name | Description | Default |
 //! |---|---|---|
-//! | `axum` | Lets axum handlers return [`web::Error`], and enables `web::sse` | Yes |
-//! | `sqlite` | Enables storing durable state in SQLite | Yes |
-//! | `postgres` | Enables storing durable state in PostgreSQL | Yes |
+//! | `axum` | Lets axum handlers return [`web::Error`], and enables live pages, presence and `web::sse` | Yes |
+//! | `entities` | Enables entities, with their queries and reminders | Yes |
+//! | `sqlite` | Enables a store in SQLite | Yes |
+//! | `postgres` | Enables a store in PostgreSQL | Yes |
 //! | `sqlx` | Enables `Db`, `Tx` and migrations, for applications that use sqlx with PostgreSQL | No |
 //! | `otlp` | Enables exporting traces to an OpenTelemetry collector | No |
 //! | `aws-lc` | Uses AWS-LC instead of ring, which adds post-quantum key exchange to TLS | No |
@@ -128,32 +158,28 @@ pub use outpost_call::observe::{
 pub use outpost_call::routing::receivers::{Receivers, Receives};
 pub use outpost_call::routing::{channel::Channel, handle::Handle, stream::Streaming};
 pub use outpost_core::config::{ConfigSources, Secret};
+#[cfg(feature = "entities")]
 pub use outpost_entity::{
     AsComponent, Collection, CollectionValue, Component, DeletionProgress, DetachedEntity, Entity, EntityState, Index,
     IndexValue, Page, PrefixDeleter, Queries, Query, Versions, WithServices,
 };
-pub use outpost_jobs::delivery::outcome::Outcome;
-pub use outpost_jobs::queue_options::{JobLimits, Rate};
-pub use outpost_jobs::reminder::Reminder;
 pub use outpost_jobs::{
     call::Call,
-    queue::Queue,
-    reply::{Reply, ReplyMethod},
-};
-pub use outpost_jobs::{
+    delivery::outcome::Outcome,
     description::{Job, JobAttempt, JobId},
-    output::{JobOutput, OutputWriter},
-};
-pub use outpost_jobs::{
     job_queue::JobQueue,
     outbox::{Outbox, Topic},
+    output::{JobOutput, OutputWriter},
+    queue::Queue,
+    queue_options::{JobLimits, Rate},
+    reminder::Reminder,
+    reply::{Reply, ReplyMethod},
     transaction::Transaction,
 };
 #[cfg(feature = "axum")]
 pub use outpost_live::{Presence, PresenceGuard};
 pub use outpost_module::broadcast::inbox::Gap;
-pub use outpost_module::cron::CronJob;
-pub use outpost_module::cron::{Cron, ParseCronError};
+pub use outpost_module::cron::{Cron, CronJob, ParseCronError};
 pub use outpost_module::service::{
     envelope::MethodArgs,
     error::{Error, Result},
@@ -184,9 +210,11 @@ pub mod prelude {
     pub use tonic::Status;
 
     pub use crate::{
-        App, Broadcast, Collection, Config, Context, Cron, Dependencies, Entity, Handle as _, Index, JobQueue, Module,
-        Outbox, Outcome, Queries, Refusal, Reply, ServiceError, Shards, StateClass, Topic, WithServices, web,
+        App, Broadcast, Config, Context, Cron, Dependencies, Handle as _, JobQueue, Module, Outbox, Outcome, Refusal,
+        Reply, ServiceError, Shards, StateClass, Topic, web,
     };
+    #[cfg(feature = "entities")]
+    pub use crate::{Collection, Entity, Index, Queries, WithServices};
     #[cfg(feature = "sqlx")]
     pub use crate::{Db, Tx};
     #[cfg(feature = "axum")]

@@ -10,21 +10,23 @@
 //! derived from the registration and the factory's signature.
 
 mod doubles;
+#[cfg(feature = "entities")]
 mod entities;
+mod jobs;
 pub(crate) mod program;
 mod public;
 #[cfg(feature = "sqlx")]
 mod schema;
 mod web;
 
-use std::{any::TypeId, fmt::Debug, sync::Arc};
+use std::{any::TypeId, sync::Arc};
 
 use outpost_call::{context::delivery::RecordedKeys, routing::handle::Handle};
 use outpost_core::debug_fields;
 use outpost_jobs::queue_options::{self, QueueOptions};
 use outpost_module::{
-    Budget, BuiltService, EntityLimits, ErasedFactory, Factory, FactoryInputs, Requirements, ServiceSet, Shards,
-    StateClass, StateFactory, StateParameter,
+    Budget, BuiltService, ErasedFactory, Factory, FactoryInputs, Requirements, ServiceSet, Shards, StateClass,
+    StateFactory, StateParameter,
     builder_call::{BuilderCall, ModuleOption},
     data::DataOptions,
     factory::{self, Constructor, EventType, IntoServices, ParameterList, Parameters},
@@ -340,27 +342,6 @@ impl Module {
     #[must_use]
     pub fn state(self, class: StateClass) -> Self {
         self.declare_state(class, format!(".state(StateClass::{class:?})"))
-    }
-
-    /// Changes a limit of the module's entities on behalf of the builder method `method`, which was passed `value`.
-    pub(crate) fn limit_entities(
-        mut self,
-        method: &'static str,
-        value: impl Debug,
-        set: impl Fn(&mut EntityLimits),
-    ) -> Self {
-        self.record_builder_call(ModuleOption::EntityLimit(method), format!(".{method}({value:?})"));
-        for state in &mut self.states {
-            set(&mut state.limits);
-        }
-        self
-    }
-
-    /// Records that versions were declared for the state type `T`. `code` is the builder call as it appears in error
-    /// messages.
-    pub(crate) fn declare_versions<T: 'static>(&mut self, code: String) {
-        self.record_builder_call(ModuleOption::Versions, code);
-        self.versioned = Some((TypeId::of::<T>(), std::any::type_name::<T>()));
     }
 
     /// Declares that the module has no in-memory state that needs to be preserved, so the cluster may move it at any

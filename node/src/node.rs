@@ -8,6 +8,7 @@ mod broadcast;
 pub(crate) mod cluster;
 mod conversion;
 mod credentials;
+mod entities;
 pub(crate) mod functions;
 mod listeners;
 mod load;

@@ -1,6 +1,6 @@
-//! Builder methods for entities, their queries and the queues of stored calls.
+//! Builder methods for entities and their queries.
 
-use std::{any::TypeId, sync::Arc, time::Duration};
+use std::{any::TypeId, fmt::Debug, time::Duration};
 
 use outpost_entity::{
     Collection, CollectionValue, DurableModule, EntityState, Index, IndexValue, Versions,
@@ -9,9 +9,9 @@ use outpost_entity::{
     query::{collection, index},
     registration::{self, IntoEntityService},
 };
-use outpost_jobs::queue::{self, Queue};
 use outpost_module::{
-    FactoryInputs, Shards, StateFactory,
+    EntityLimits, FactoryInputs, Shards, StateFactory,
+    builder_call::ModuleOption,
     factory::{Constructor, Parameters},
 };
 
@@ -261,15 +261,20 @@ impl Module {
         self
     }
 
-    /// Sets the timeout, retry policy and limits for the stored calls to one of the module's methods.
-    ///
-    /// The application fails to start if a value in the [`Queue`] is out of range.
-    #[must_use]
-    pub fn queue<R>(mut self, queue: Queue<R>) -> Self {
-        let mut options = queue::options(queue);
-        options.inherit_limits(&self.queues);
-        self.queues.push(Arc::new(options));
+    /// Changes a limit of the module's entities on behalf of the builder method `method`, which was passed `value`.
+    fn limit_entities(mut self, method: &'static str, value: impl Debug, set: impl Fn(&mut EntityLimits)) -> Self {
+        self.record_builder_call(ModuleOption::EntityLimit(method), format!(".{method}({value:?})"));
+        for state in &mut self.states {
+            set(&mut state.limits);
+        }
         self
+    }
+
+    /// Records that versions were declared for the state type `T`. `code` is the builder call as it appears in error
+    /// messages.
+    fn declare_versions<T: 'static>(&mut self, code: String) {
+        self.record_builder_call(ModuleOption::Versions, code);
+        self.versioned = Some((TypeId::of::<T>(), std::any::type_name::<T>()));
     }
 
     /// Describes the module's data, or returns `None` if it has no durable entities.

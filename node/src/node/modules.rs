@@ -27,7 +27,6 @@ use outpost_core::{
     config::{ModuleValues, Settings},
     machine::Threads,
 };
-use outpost_entity::{ProgramModels, StoreCatalog};
 use outpost_jobs::{
     delivery::{engine::DeliveryPolicy, running::RunningDeliveries},
     routes::MethodRoutes,
@@ -42,8 +41,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tonic_health::server::HealthReporter;
 
-use super::{app::App, cluster::join::ProgramDeclaration, subscribers};
-use crate::module::{Module, program::Program};
+use super::{app::App, cluster::join::ProgramDeclaration, entities::ProgramEntities, subscribers};
+use crate::module::program::Program;
 
 const HEALTH: &str = "grpc.health.v1.Health";
 /// Maximum number of supervision events that can be queued for the placement log.
@@ -62,7 +61,7 @@ pub(super) struct AssembledModules {
     /// Reloaders for the credentials of external modules.
     pub(super) watched_files: Vec<Arc<dyn Reloadable>>,
     pub(super) declaration: ProgramDeclaration,
-    pub(super) models: ProgramModels,
+    pub(super) entities: ProgramEntities,
     pub(super) waits: Arc<StartupWaits>,
     /// Wakes the module driver.
     pub(super) wake: Arc<Notify>,
@@ -94,13 +93,11 @@ pub(super) fn assemble(
     let wake = Arc::new(Notify::new());
     let lag = Arc::new(SchedulerLag::default());
     let (notifier, notices) = mpsc::channel(NOTICE_QUEUE_CAPACITY);
-    let durable: Vec<_> = app.modules.iter().filter_map(Module::as_durable).collect();
-    let models = ProgramModels::new(&durable, &app.version, store);
+    let entities = ProgramEntities::new(&app.modules, &app.version, store);
     let mut info = node_info(app, program, callers, settings, &wake, &lag, &notifier);
     for (entry, _) in info.modules.iter_mut().zip(&app.modules).filter(|(_, it)| it.uses_store() || it.uses_jobs()) {
-        let module = entry.supervisor.module().clone();
-        let model = models.get(module.as_str());
-        entry.catalog = store.map(|store| Arc::new(StoreCatalog::new(store, module, model)) as _);
+        entry.uses_store = store.is_some();
+        entry.catalog = store.and_then(|store| entities.catalog(store, entry.supervisor.module()));
     }
     let info = Arc::new(info);
     let runnables = runnables(app, program, configs, &info, &waits, settings, store);
@@ -113,9 +110,6 @@ pub(super) fn assemble(
     let deliveries = RunningDeliveries::default();
     for module in runnables.values() {
         module.shared.get_or_insert_with(|| DeliveryPolicy::new(settings, deliveries.clone()));
-    }
-    for name in &program.names {
-        runnables[name].shared.get_or_insert_with(|| models.visible_to(name.as_str(), &durable));
     }
 
     let health = HealthReporter::new();
@@ -138,7 +132,7 @@ pub(super) fn assemble(
         externals,
         watched_files,
         declaration,
-        models,
+        entities,
         waits,
         wake,
         lag,
@@ -403,6 +397,7 @@ fn node_info(
             mount: Some(mounts.join(", ")).filter(|mounts| !mounts.is_empty()),
             calls: program.calls[name].iter().map(ToString::to_string).collect(),
             subscribers: subscribers::of(module, app),
+            uses_store: false,
             catalog: None,
         });
     }

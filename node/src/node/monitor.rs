@@ -176,7 +176,7 @@ impl Monitor {
     fn avoid_durable_modules(&self, module_health: &mut BTreeMap<ModuleName, ModuleHealth>) {
         let Some(store) = &self.store else { return };
         let Some(error) = store.condition().borrow().outage.clone() else { return };
-        for module in self.info.modules.iter().filter(|module| module.catalog.is_some()) {
+        for module in self.info.modules.iter().filter(|module| module.uses_store) {
             let health = module_health.entry(module.supervisor.module().clone()).or_default();
             health.avoid = Some("the node cannot reach the store".to_owned());
             let text = store.database.describe_outage(&error);

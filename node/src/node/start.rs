@@ -116,6 +116,7 @@ pub(super) async fn wire(
     let traces = export.map(|export| startup.export_traces(export, &cluster));
 
     startup.serve_store(&cluster);
+    startup.modules.entities.share(&app.modules, workload.runnables.values(), &startup.topics);
     let jobs = startup.run_jobs(&cluster, &workload.runnables);
     #[cfg(feature = "axum")]
     let live = startup.serve_live_pages(&workload.runnables);
@@ -373,7 +374,7 @@ impl<'a> Startup<'a> {
             cluster: cluster_name(self.app, self.settings),
             settings: self.settings,
             declaration: self.modules.declaration.clone(),
-            models: self.modules.models.clone(),
+            entities: self.modules.entities.clone(),
             log,
             is_only_process: self.storage.name_lock.is_some(),
             database: self.storage.store.as_ref().map(|store| Arc::clone(&store.database)),

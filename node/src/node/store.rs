@@ -208,7 +208,7 @@ async fn announce_losses(store: &NodeStore, log: &Log, info: &NodeInfo) {
              from the data that remains",
             store.database.display_url
         );
-        for module in info.modules.iter().filter(|module| module.catalog.is_some()) {
+        for module in info.modules.iter().filter(|module| module.uses_store) {
             module.supervisor.state_lost(module.supervisor.module(), &text);
         }
         // The supervisor's notices can be dropped, but the other nodes have to learn about every loss.

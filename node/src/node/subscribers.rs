@@ -11,7 +11,7 @@ use outpost_jobs::{outbox_routes::OutboxRoutes, routes::MethodRoutes};
 use outpost_proto::{admin::v1::Subscriber, id::ModuleName, options};
 use prost_reflect::DescriptorPool;
 
-use super::app::App;
+use super::{app::App, entities::start_dispatcher};
 use crate::module::{Module, program::Program};
 
 /// Returns every subscriber method in the program.
@@ -109,7 +109,7 @@ pub(super) fn routes(
         subscribers,
         event_adapters,
         methods: Arc::clone(methods),
-        start_dispatcher: outpost_entity::start_dispatcher,
+        start_dispatcher,
     })
 }
 

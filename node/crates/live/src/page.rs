@@ -7,9 +7,8 @@ use std::{future::poll_fn, mem, sync::Arc, task::Poll, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
-use outpost_call::context::reads::{Changes, Read, ReadId, ReadLog};
+use outpost_call::context::reads::{Changes, ReadId, ReadLog};
 use outpost_core::util::Backoff;
-use outpost_entity::entity_changes;
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
@@ -72,12 +71,8 @@ impl LivePage {
         self.subscriptions.retain(|(id, _)| reads.swap_remove(id).is_some());
         self.subscriptions.reserve_exact(reads.len());
         let has_new_dependency = !reads.is_empty();
-        for (id, read) in reads {
-            let changes = match read {
-                Read::Entity(module, key) => entity_changes(&self.renderer.module.node.hub, module.as_str(), &key),
-                Read::Other(subscribe) => subscribe(),
-            };
-            self.subscriptions.push((id, changes));
+        for (id, subscribe) in reads {
+            self.subscriptions.push((id, subscribe()));
         }
         has_new_dependency
     }

@@ -59,7 +59,9 @@ pub struct ModuleEntry {
     pub calls: Vec<String>,
     /// Subscribers to the module's events.
     pub subscribers: Vec<admin::Subscriber>,
-    /// Access to the module's rows, if they are kept in this node's store.
+    /// Whether the module has entities or jobs in this node's store.
+    pub uses_store: bool,
+    /// Access to the module's entities and their deliveries, if they are kept in this node's store.
     pub catalog: Option<Arc<dyn StoreAdmin>>,
 }
 

@@ -29,7 +29,6 @@ use outpost_core::{
     config::Settings,
     machine::{Runtimes, TcpListener, disk, hardware, watchdog},
 };
-use outpost_entity::ProgramModels;
 use outpost_module::{
     StartError,
     broadcast::{feed, hub::BroadcastHub},
@@ -57,7 +56,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::server::NamedService;
 
 use super::{Admission, Cluster, late_registration, registrar::Registrar};
-use crate::node::credentials::NodeCredentials;
+use crate::node::{credentials::NodeCredentials, entities::ProgramEntities};
 
 /// Interval at which a node checks whether an earlier process with its name has stopped.
 const NAMESAKE_INTERVAL: Duration = Duration::from_millis(250);
@@ -80,7 +79,7 @@ pub(crate) struct Joiner<'a> {
     pub(crate) cluster: &'a str,
     pub(crate) settings: &'a Settings,
     pub(crate) declaration: ProgramDeclaration,
-    pub(crate) models: ProgramModels,
+    pub(crate) entities: ProgramEntities,
     pub(crate) log: Log,
     /// Whether this process holds a lock on the node's name.
     pub(crate) is_only_process: bool,
@@ -382,7 +381,7 @@ impl Joiner<'_> {
             registration,
             interfaces: self.declaration.interfaces.clone(),
             rust_services: self.declaration.rust_services.clone(),
-            models: self.models.clone(),
+            entities: self.entities.clone(),
             versions: Arc::clone(&view.versions),
             database: self.database.clone(),
             workers: self.runtimes.workers.clone(),

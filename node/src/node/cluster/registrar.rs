@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, fmt::Display, sync::Arc, time::Duration};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use outpost_cluster::Log;
 use outpost_core::machine::Threads;
-use outpost_entity::ProgramModels;
 use outpost_jobs::sample::{StoredCall, stored_calls};
 use outpost_module::{StartError, service::definition::ServiceDefinition};
 use outpost_placement::{
@@ -19,6 +18,8 @@ use tokio::{
     task::JoinSet,
     time::{Instant, sleep},
 };
+
+use crate::node::entities::{ProgramEntities, stored_reminders};
 
 /// Delay before a running node tries to register again.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -34,7 +35,7 @@ pub(super) struct Registrar {
     pub(super) interfaces: BTreeMap<String, Interface>,
     /// The program's services that are defined in Rust, each with its module.
     pub(super) rust_services: Vec<(ModuleName, &'static ServiceDefinition)>,
-    pub(super) models: ProgramModels,
+    pub(super) entities: ProgramEntities,
     pub(super) versions: Arc<CompatChecker>,
     /// The database, if a module uses the store.
     pub(super) database: Option<Arc<StoreDatabase>>,
@@ -215,12 +216,7 @@ impl Registrar {
         let known: Arc<[String]> = peers.flat_map(|peer| &peer.verified_indexes).cloned().collect();
         let mut verified = Vec::new();
         for module in record.modules.keys() {
-            let Some(model) = self.models.get(module.as_str()) else { continue };
-            let verify = || {
-                let model = Arc::clone(model);
-                let known = Arc::clone(&known);
-                async move { model.verify_indexes(&known).await }.boxed()
-            };
+            let verify = || self.entities.clone().verify_indexes(module.clone(), Arc::clone(&known)).boxed();
             verified.extend(self.read_store(&format!("the indexes of `{module}`"), verify).await?);
         }
         Ok(verified)
@@ -228,10 +224,8 @@ impl Registrar {
 
     /// Spawns the tasks that verify the indexes which are built after this node has joined.
     pub(super) fn keep_indexes_verified(&self, tasks: &mut JoinSet<()>) {
-        let record = &self.registration.record;
-        for model in record.modules.keys().filter_map(|module| self.models.get(module.as_str())) {
-            let verifying = Arc::clone(model).keep_indexes_verified(self.log.state(), record.clone());
-            tasks.spawn_on(verifying.boxed(), self.workers.handle());
+        for verifier in self.entities.verifiers(&self.log.state(), &self.registration.record) {
+            tasks.spawn_on(verifier, self.workers.handle());
         }
     }
 
@@ -243,11 +237,7 @@ impl Registrar {
             return Ok(found);
         }
         for module in record.modules.keys() {
-            let Some(model) = self.models.get(module.as_str()) else { continue };
-            let check = || {
-                let model = Arc::clone(model);
-                async move { model.check_indexes().await }.boxed()
-            };
+            let check = || self.entities.clone().check_indexes(module.clone()).boxed();
             for (index, problem) in self.read_store(&format!("the indexes of `{module}`"), check).await? {
                 let problem = format!("{module}: this version cannot build index `{index}`: {problem}");
                 found.push(Incompatibility { problem, allowed_by: Override::for_index(module, &index, record) });
@@ -274,7 +264,7 @@ impl Registrar {
         let sample = async {
             let mut calls = stored_calls(database, |method| service_of(method).is_some()).await?;
             for module in modules {
-                calls.extend(outpost_entity::stored_reminders(database, module).await?);
+                calls.extend(stored_reminders(database, module).await?);
             }
             Ok::<_, StoreError>(calls)
         };

@@ -19,19 +19,20 @@ pub type Changes = BoxStream<'static, ()>;
 /// Identifies some data, so that a subscription can be kept from one render to the next.
 pub type ReadId = [u8; 16];
 
-/// The data that one render has read.
-pub enum Read {
-    /// An entity, through the handle of its module.
-    Entity(ModuleName, Key),
-    /// Any other data, with the function that subscribes to its changes.
-    Other(Box<dyn FnOnce() -> Changes + Send>),
-}
+/// Subscribes to the changes of something that has been read.
+pub type Subscribe = Box<dyn FnOnce() -> Changes + Send>;
+
+/// Subscribes to the changes of one of a module's entities.
+#[derive(Clone)]
+pub struct EntityChanges(pub Arc<dyn Fn(&Key) -> Changes + Send + Sync>);
+
+debug_fields!(EntityChanges {});
 
 /// The reads of one render.
 pub struct ReadLog {
     /// The call depth of the handler.
     depth: u8,
-    reads: Mutex<IndexMap<ReadId, Read>>,
+    reads: Mutex<IndexMap<ReadId, Subscribe>>,
 }
 
 debug_fields!(ReadLog { depth });
@@ -60,16 +61,17 @@ impl ReadLog {
 
     /// Records a read of the data that the parts of `name` identify.
     pub fn add(&self, name: &[&[u8]], subscribe: impl FnOnce() -> Changes + Send + 'static) {
-        self.reads.lock().insert(id_of(name), Read::Other(Box::new(subscribe)));
+        self.reads.lock().insert(id_of(name), Box::new(subscribe));
     }
 
     #[cold]
-    pub(crate) fn add_entity(&self, module: &ModuleName, key: &[u8]) {
-        let id = id_of(&[b"entity", module.as_str().as_bytes(), key]);
-        self.reads.lock().insert(id, Read::Entity(module.clone(), Key::new(key)));
+    pub(crate) fn add_entity(&self, module: &ModuleName, key: &[u8], changes: &EntityChanges) {
+        let changes = Arc::clone(&changes.0);
+        let entity = Key::new(key);
+        self.add(&[b"entity", module.as_str().as_bytes(), key], move || changes(&entity));
     }
 
-    pub fn take(&self) -> IndexMap<ReadId, Read> {
+    pub fn take(&self) -> IndexMap<ReadId, Subscribe> {
         mem::take(&mut self.reads.lock())
     }
 }

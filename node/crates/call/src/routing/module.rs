@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     auth::{callers::CallPolicy, public_methods::PublicMethods},
-    context::marks::PollSite,
+    context::{marks::PollSite, reads::EntityChanges},
     host::{
         lag::SchedulerLag,
         module::HostedModule,
@@ -39,6 +39,8 @@ pub struct ModuleInfo {
     pub whole: Arc<Shard>,
     /// Shard routing rules, if the module is registered as sharded. Set before the first call.
     pub router: OnceLock<ShardRouter>,
+    /// Lets live pages watch the entities that they read. Set before the first call.
+    pub entity_changes: OnceLock<EntityChanges>,
     pub hot_keys: HotKeys,
     pub suspect: PoisonCallSlot,
     pub outliers: Outliers,
@@ -93,6 +95,7 @@ impl ModuleInfo {
             public,
             callers,
             router: OnceLock::new(),
+            entity_changes: OnceLock::new(),
             hot_keys: HotKeys::default(),
             suspect: PoisonCallSlot::default(),
             outliers: Outliers::default(),

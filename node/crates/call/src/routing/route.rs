@@ -142,8 +142,10 @@ impl Route {
         key.ok_or_else(|| key_field::fault(field, "is missing"))?.with_bytes(|key| {
             key_field::check(field, key)?;
             self.slot.module_info().hot_keys.count(key);
-            if let Some(reads) = ReadLog::current() {
-                reads.add_entity(&self.slot.module_info().name, key);
+            if let Some(reads) = ReadLog::current()
+                && let Some(changes) = self.slot.module_info().entity_changes.get()
+            {
+                reads.add_entity(&self.slot.module_info().name, key, changes);
             }
             Ok(ShardSlot(self.slot.shard_of(key.key_hash())))
         })

@@ -98,7 +98,9 @@ pub(crate) enum AdminError {
         .modules.join(", ")
     )]
     DeletionPending { prefix: Key, modules: Vec<String> },
-    #[error("no store is configured on this node; connect to a different node")]
+    #[error(
+        "this node stores no entities; connect to a node that does, or build the program with the `entities` feature"
+    )]
     NoStore,
     #[error("request timed out after {0:?}; run `outpost status` to check the store and the cluster")]
     StoreTimeout(Duration),
