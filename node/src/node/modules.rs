@@ -11,7 +11,7 @@ use std::{
 use indexmap::IndexMap;
 use outpost_call::{
     auth::callers::{CallPolicy, ServiceMethods},
-    host::{lag::SchedulerLag, local::TonicService, queue::QueueLimits},
+    host::{lag::SchedulerLag, local::TonicService, queue_limits::QueueLimits},
     link::external::{ExternalModuleSpec, ExternalModules},
     routing::{
         channel::DeclaredCalls,

@@ -6,7 +6,7 @@
 
 pub mod caller_policy;
 pub mod callers;
-mod claims;
+mod claim_paths;
 pub mod client;
 mod http_get;
 pub mod issuer_keys;

@@ -30,5 +30,5 @@ pub mod lag;
 pub mod local;
 pub(crate) mod module;
 pub(crate) mod panics;
-pub mod queue;
+pub mod queue_limits;
 pub mod shard;

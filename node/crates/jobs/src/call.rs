@@ -173,12 +173,12 @@ impl Call {
 
     /// Returns `true` if an entity stores this event or one-way call as a job, instead of in its outbox.
     pub(crate) fn needs_job(&self, routes: &MethodRoutes) -> bool {
-        routes.is_limited(&self.method) || self.joins_job_stream(routes)
+        routes.is_limited(&self.method) || self.joins_job_sequence(routes)
     }
 
     /// Returns `true` if the job for this event or one-way call has to wait for the entity's earlier ones.
-    pub(crate) fn joins_job_stream(&self, routes: &MethodRoutes) -> bool {
-        routes.has_job_streams(&self.method) && !self.is_unordered(routes)
+    pub(crate) fn joins_job_sequence(&self, routes: &MethodRoutes) -> bool {
+        routes.has_job_sequences(&self.method) && !self.is_unordered(routes)
     }
 
     /// Returns a copy of an event that is addressed to one of its subscribers.

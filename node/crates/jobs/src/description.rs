@@ -7,7 +7,7 @@ use std::{
 };
 
 use outpost_proto::{admin::v1 as admin, delivery::JobState, id::Timestamp, shard::Key};
-use outpost_store::jobs::row::{JobMark, JobRow};
+use outpost_store::jobs::row::{JobRow, PendingEnd};
 use serde::{Deserialize, Serialize};
 
 use crate::runner::queue_state::cron_name;
@@ -121,7 +121,7 @@ fn non_empty(text: String) -> Option<String> {
 
 /// Returns the state that users see. A cancellation is final as soon as it is stored.
 fn state(row: &JobRow) -> JobState {
-    let is_cancelled = row.mark == JobMark::Cancelled && cron_name(&row.job.queue).is_none();
+    let is_cancelled = row.pending_end == PendingEnd::Cancelled && cron_name(&row.job.queue).is_none();
     if is_cancelled { JobState::Cancelled } else { row.state }
 }
 

@@ -298,8 +298,8 @@ impl Drop for Messages {
         for message in &self.messages {
             let Message::Job(sent) = message else { continue };
             runner.announce_job(&sent.job);
-            if let Some(stream) = sent.order.stream() {
-                runner.announce_stream(stream);
+            if let Some(sequence) = sent.order.sequence() {
+                runner.announce_sequence(sequence);
             }
         }
         if self.messages.iter().any(|message| matches!(message, Message::Cancellation(..))) {

@@ -57,7 +57,7 @@ pub(crate) fn build(context: &Context, runner: &JobRunner, sender_key: &[u8], ca
         receiver_key: routes.receiver_key(&method, &request).as_ref().map_or(&[][..], Key::as_bytes).to_vec(),
         reply_to: options.reply_to.unwrap_or_default().to_owned(),
         queue: method,
-        stream: Vec::new(),
+        sequence: Vec::new(),
         payload: JobPayload {
             request,
             trace,
@@ -127,9 +127,9 @@ pub fn stage(context: &Context, change: &mut EntityChange, sent: Vec<Call>) -> V
     for call in sent {
         match &call.options.job {
             Some(JobAction::Cancel(id)) => change.cancelled_jobs.push(cancellation::of(context, id)),
-            None if call.joins_job_stream(&runner.routes) => {
+            None if call.joins_job_sequence(&runner.routes) => {
                 let job = build(context, &runner, change.key.as_bytes(), call);
-                change.jobs.push(NewJob { stream: entity_stream(&runner, &job), ..job });
+                change.jobs.push(NewJob { sequence: entity_sequence(&runner, &job), ..job });
             }
             None if !call.needs_job(&runner.routes) => others.push(call),
             _ => change.jobs.push(build(context, &runner, change.key.as_bytes(), call)),
@@ -138,9 +138,9 @@ pub fn stage(context: &Context, change: &mut EntityChange, sent: Vec<Call>) -> V
     others
 }
 
-/// Returns the stream between the entity that sends a job and its receiver. If the receiver has no keys, the key of its
+/// Returns the sequence between the entity that sends a job and its receiver. If the receiver has no keys, the key of its
 /// queue stands in, so that a slow one doesn't hold up the others.
-fn entity_stream(runner: &JobRunner, job: &NewJob) -> Vec<u8> {
+fn entity_sequence(runner: &JobRunner, job: &NewJob) -> Vec<u8> {
     let receiver = runner.routes.module_of(&job.queue).as_bytes();
     let receiver_key = if job.receiver_key.is_empty() { &job.key } else { &job.receiver_key };
     id_of(&[job.sender.as_bytes(), &job.sender_key, receiver, receiver_key]).to_vec()

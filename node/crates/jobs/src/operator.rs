@@ -47,7 +47,7 @@ impl JobRunner {
             row.history.error = cause;
         }
         if row.state == JobState::Blocked
-            && let Some(first) = self.store.first_in_stream(&row.job.stream).await?.filter(|first| first != id)
+            && let Some(first) = self.store.first_in_sequence(&row.job.sequence).await?.filter(|first| first != id)
         {
             row.history.error = format!("waiting for job {first:?}, which was committed earlier");
         }

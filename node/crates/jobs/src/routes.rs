@@ -54,18 +54,18 @@ impl MethodRoutes {
         self.queues.get(method).is_some_and(|queue| queue.is_limited())
     }
 
-    /// Returns `true` if an entity's ordered calls to `method` are stored as a stream of jobs (INV-13).
+    /// Returns `true` if an entity's ordered calls to `method` are stored as a sequence of jobs (INV-13).
     ///
     /// The outbox and the jobs table don't wait for each other, so this includes the methods that have no limits, but
-    /// whose calls share a stream with those of one that does. A queue that declares its own order takes no part.
-    pub fn has_job_streams(&self, method: &str) -> bool {
+    /// whose calls share a sequence with those of one that does. A queue that declares its own order takes no part.
+    pub fn has_job_sequences(&self, method: &str) -> bool {
         if self.is_limited(method) {
             return self.queues[method].is_ordered.is_none();
         }
         self.queues.values().any(|queue| {
             queue.is_limited()
                 && queue.is_ordered.is_none()
-                // If the receiver has no keys, each key of the queue has a stream of its own.
+                // If the receiver has no keys, each key of the queue has a sequence of its own.
                 && (queue.key.is_none() || self.keys.contains_key(&queue.method))
                 && self.module_of(&queue.method) == self.module_of(method)
         })

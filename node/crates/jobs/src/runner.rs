@@ -7,7 +7,7 @@ mod method;
 mod pacer;
 mod planner;
 pub mod queue_state;
-mod streams;
+mod sequences;
 mod sweeper;
 pub mod tasks;
 mod transition;
@@ -131,11 +131,11 @@ pub struct JobRunner {
     pub(crate) catch_up_turns: Semaphore,
     unsent: Mutex<JobNotice>,
     on_unsent: Notify,
-    pub(crate) changed_streams: Mutex<IndexSet<Vec<u8>>>,
-    pub(crate) on_changed_stream: Notify,
+    pub(crate) changed_sequences: Mutex<IndexSet<Vec<u8>>>,
+    pub(crate) on_changed_sequence: Notify,
     pub(crate) sweep_now: Notify,
     pub(crate) count_now: Notify,
-    /// Held during a census, so that an older one cannot overwrite the result of a newer one.
+    /// Held during a backlog scan, so that an older one cannot overwrite the result of a newer one.
     pub(crate) counting: tokio::sync::Mutex<()>,
 }
 
@@ -191,8 +191,8 @@ impl JobRunner {
             catch_up_turns: Semaphore::new(CATCH_UP_TURNS),
             unsent: Mutex::default(),
             on_unsent: Notify::new(),
-            changed_streams: Mutex::default(),
-            on_changed_stream: Notify::new(),
+            changed_sequences: Mutex::default(),
+            on_changed_sequence: Notify::new(),
             sweep_now: Notify::new(),
             count_now: Notify::new(),
             counting: tokio::sync::Mutex::default(),
@@ -270,7 +270,7 @@ impl JobRunner {
         mem::take(&mut *self.new_queues.lock())
     }
 
-    /// Returns the number of a queue's unfinished jobs as of the last census.
+    /// Returns the number of a queue's unfinished jobs as of the last backlog scan.
     pub fn pending(&self, queue: &str) -> u64 {
         self.queue(queue).stats.lock().counts.pending()
     }
@@ -348,10 +348,10 @@ impl JobRunner {
 
     /// Tells all nodes about a job that may have been enqueued.
     pub fn announce_job(&self, job: &NewJob) {
-        if job.stream.is_empty() {
+        if job.sequence.is_empty() {
             self.announce(&job.queue);
         } else {
-            self.announce_stream(&job.stream);
+            self.announce_sequence(&job.sequence);
         }
         if job.deadline.is_some() {
             self.sweep_now.notify_one();
@@ -405,7 +405,7 @@ impl JobRunner {
     /// Acts on the notices of other nodes. Never returns.
     pub(crate) async fn receive_notices(&self) {
         let mut notices = self.notices.subscribe(NOTICE_KEY).await;
-        // The census finds whatever was announced before the subscription, or during a gap.
+        // The backlog scan finds whatever was announced before the subscription, or during a gap.
         self.count_now.notify_one();
         loop {
             match notices.recv().await {

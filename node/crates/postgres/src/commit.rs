@@ -248,7 +248,7 @@ fn add_jobs<'a>(arguments: &mut CommitArguments<'a>, batch: &'a WriteBatch) {
     arguments.column(Type::BYTEA_ARRAY, &jobs, |job| &job.receiver_key);
     arguments.column(Type::TEXT_ARRAY, &jobs, |job| &job.reply_to);
     arguments.column(Type::BYTEA_ARRAY, &jobs, |job| job.encoded_payload());
-    arguments.column(Type::BYTEA_ARRAY, &jobs, |job| &job.stream);
+    arguments.column(Type::BYTEA_ARRAY, &jobs, |job| &job.sequence);
 
     arguments.column(Type::INT8_ARRAY, &cancelled, |((fencing_token, _), ..)| *fencing_token);
     arguments.column(Type::INT8_ARRAY, &cancelled, |((_, change), ..)| *change);

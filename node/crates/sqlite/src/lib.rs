@@ -563,7 +563,7 @@ fn enqueue(sql: &Connection, job: &NewJob) -> rusqlite::Result<()> {
     let insert =
         format!("{} VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO NOTHING", NewJob::INSERT);
     let mut values = Vec::from(job.values());
-    values.push(job.stream[..].into());
+    values.push(job.sequence[..].into());
     sql.prepare_cached(&insert)?.execute(parameters(values)).map(drop)
 }
 

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{
     Db, Tx,
-    attempt::AttemptTx,
+    attempt_tx::AttemptTx,
     commit::{LastStatement, STAGED_DATA},
     session_tag::SessionTag,
 };

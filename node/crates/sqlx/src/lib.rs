@@ -17,7 +17,7 @@
     reason = "`pub` means shared with the node's other crates"
 )]
 
-mod attempt;
+mod attempt_tx;
 mod batches;
 mod cancellation;
 mod commit;

@@ -14,7 +14,7 @@ use crate::{
     condition::{StoreCondition, StoreIdentity},
     database::StoreDatabase,
     engine::StoreError,
-    queue::GroupResults,
+    group_commit::GroupResults,
 };
 
 /// Commits this node's batches to the store.

@@ -3,7 +3,7 @@
 //! A job has no owner while it waits. A node *claims* it for one attempt, and every later write names that claim, so a
 //! node that has been replaced cannot change the job.
 //!
-//! Whoever cancels a job, or commits it as part of an entity's change, only sets its [mark](row::JobMark). Such a write
+//! Whoever cancels a job, or commits it as part of an entity's change, only sets its [pending end](row::PendingEnd). Such a write
 //! needs to know nothing else about the job, so it fits into any transaction. A node then ends the job accordingly.
 //!
 //! Some conditions are written as `state || ''`. That keeps the planner from preferring an index of the state to the
@@ -13,5 +13,5 @@ pub mod claims;
 pub mod output;
 pub mod row;
 pub mod scans;
-pub mod streams;
+pub mod sequences;
 mod updates;

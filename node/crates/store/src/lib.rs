@@ -28,7 +28,6 @@
 )]
 
 pub mod batch;
-mod claims;
 mod collections;
 mod committer;
 pub mod condition;
@@ -42,6 +41,7 @@ pub mod entry_list;
 mod envelope;
 pub mod expiry;
 pub mod fence;
+mod group_commit;
 mod growth;
 pub mod index_stamps;
 pub mod indexes;
@@ -51,11 +51,11 @@ mod measure;
 pub mod migrations;
 pub mod node_store;
 pub mod outbox;
+mod outbox_claims;
 pub mod outbox_pages;
 pub mod pacing;
 mod pending_work;
 pub mod placement_log;
-mod queue;
 pub mod range_read;
 pub mod row_scan;
 pub mod scans;

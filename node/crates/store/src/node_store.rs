@@ -29,6 +29,7 @@ use crate::{
     deletions,
     engine::{Columns, EntityLookup, LookupResult, SqlTransaction, StatementKind, StoreError},
     fence::{self, FenceClaim},
+    group_commit::{self, GroupQueue, GroupResults},
     index_stamps::{self, StampUpdate, StoredStamps},
     jobs::{
         output::OutputAppend,
@@ -38,7 +39,6 @@ use crate::{
     outbox_pages::{self, EntryPage, PageRequest},
     pacing::Pace,
     pending_work::PendingWork,
-    queue::{self, GroupQueue, GroupResults},
     range_read::{RangePage, RangeRead},
     scans::{DueCursor, DueEntity},
     tombstones::Tombstones,
@@ -174,7 +174,7 @@ impl NodeStore {
     ///
     /// This method is cancel safe.
     pub async fn read(&self, read: RangeRead) -> Result<RangePage, StoreError> {
-        self.reads.submit(read, queue::MAX_BYTES / READS_PER_GROUP).await
+        self.reads.submit(read, group_commit::MAX_BYTES / READS_PER_GROUP).await
     }
 
     /// Reads a page of outbox entries. This method is cancel safe.

@@ -150,7 +150,7 @@ impl<'a> JobConverter<'a> {
             sender_key: Vec::new(),
             receiver_key: receiver_key.as_ref().map_or(&[][..], Key::as_bytes).to_vec(),
             reply_to: entry.id.reply_to.clone(),
-            stream: Vec::new(),
+            sequence: Vec::new(),
             payload: JobPayload {
                 request: entry.request.clone(),
                 trace: entry.trace.clone(),

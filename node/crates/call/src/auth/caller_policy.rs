@@ -26,7 +26,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::{
-    claims,
+    claim_paths,
     client::{ClientIdentity, Token},
     key_space::KeySpace,
 };
@@ -249,7 +249,7 @@ impl TokenRule {
         let Some(claim) = token.claim::<Value>(path) else {
             return Some(format!("`auth.policy` compares the key with claim `{path}`, which the token doesn't have"));
         };
-        let found = claims::elements(&claim).iter().find_map(|value| match value {
+        let found = claim_paths::elements(&claim).iter().find_map(|value| match value {
             Value::String(_) | Value::Number(_) => None,
             Value::Null => Some("null"),
             Value::Bool(_) => Some("a boolean"),
@@ -266,7 +266,7 @@ impl TokenRule {
 /// Returns `true` if a claim is `owner`, or is a collection that contains it.
 fn has_value(token: &Token, path: &str, owner: &[u8]) -> bool {
     let claim: Value = token.claim(path).unwrap_or_default();
-    claims::elements(&claim).iter().any(|value| match value {
+    claim_paths::elements(&claim).iter().any(|value| match value {
         Value::String(text) => !text.is_empty() && text.as_bytes() == owner,
         Value::Number(number) => number.to_string().as_bytes() == owner,
         Value::Object(members) if is_keyed_by_name(members) => {

@@ -8,7 +8,7 @@ use prost::Message as _;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use super::claims;
+use super::claim_paths;
 
 /// Maximum size of an encoded token, in bytes. The token is attached to every call.
 pub(crate) const MAX_IDENTITY_SIZE: usize = 8 << 10;
@@ -111,7 +111,7 @@ impl Token {
     /// its issuer's `claims` setting selects some of them.
     #[must_use]
     pub fn claim<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
-        T::deserialize(claims::find(&self.parse_claims(), path)?).ok()
+        T::deserialize(claim_paths::find(&self.parse_claims(), path)?).ok()
     }
 
     fn parse_claims(&self) -> Map<String, Value> {

@@ -28,7 +28,7 @@ use serde::{
 use serde_json::{Map, Value};
 
 use super::{
-    claims,
+    claim_paths,
     client::{ClientIdentity, MAX_IDENTITY_SIZE, Token},
 };
 
@@ -335,16 +335,18 @@ impl JwtValidator {
                 Some(time) => time.as_f64().ok_or(JwtError::Claim("nbf"))?,
             },
         };
-        let scopes: Vec<String> = match claims::find(&claims, scopes_claim) {
+        let scopes: Vec<String> = match claim_paths::find(&claims, scopes_claim) {
             // Scopes are space-separated (RFC 8693, section 4.2).
             Some(Value::String(scopes)) => scopes.split_ascii_whitespace().map(ToOwned::to_owned).collect(),
-            Some(scopes) => claims::strings(scopes).map(ToOwned::to_owned).collect(),
+            Some(scopes) => claim_paths::strings(scopes).map(ToOwned::to_owned).collect(),
             None => Vec::new(),
         };
         if let Some(paths) = &self.settings.claims {
             // A nested claim becomes one whose name is its path.
-            claims =
-                paths.iter().filter_map(|path| Some((path.clone(), claims::find(&claims, path)?.clone()))).collect();
+            claims = paths
+                .iter()
+                .filter_map(|path| Some((path.clone(), claim_paths::find(&claims, path)?.clone())))
+                .collect();
         }
         let expires_at = Duration::try_from_secs_f64(times.expires + self.settings.leeway.get().as_secs_f64()).ok();
         let client = ClientIdentity::of_jwt(Token::verified(issuer.clone(), subject, scopes, claims), expires_at);
@@ -357,7 +359,7 @@ impl JwtValidator {
     fn check_audience(&self, claims: &Map<String, Value>) -> Result<(), JwtError> {
         let audience_claim = &self.settings.audience_claim;
         let audience =
-            claims::find(claims, audience_claim).ok_or_else(|| JwtError::NoAudience(audience_claim.clone()))?;
+            claim_paths::find(claims, audience_claim).ok_or_else(|| JwtError::NoAudience(audience_claim.clone()))?;
         if !self.accepts(audience) {
             return Err(JwtError::Audience(audience_claim.clone()));
         }
@@ -369,7 +371,7 @@ impl JwtValidator {
     }
 
     fn accepts(&self, audience: &Value) -> bool {
-        claims::strings(audience).any(|name| self.settings.audiences.iter().any(|accepted| accepted == name))
+        claim_paths::strings(audience).any(|name| self.settings.audiences.iter().any(|accepted| accepted == name))
     }
 }
 

@@ -20,7 +20,7 @@ use crate::{
     host::{
         lag::SchedulerLag,
         module::HostedModule,
-        queue::{QueueCounters, QueueLimits},
+        queue_limits::{QueueCounters, QueueLimits},
         shard::Shard,
     },
     observe::{interceptor::Interceptors, module::ModuleObserver},

@@ -30,7 +30,7 @@ use tower::{service_fn, util::BoxCloneService};
 use super::{balance::HostSet, outliers::HostId};
 use crate::{
     context::arrival::ForwardedContext,
-    host::{fair_queue::FairQueue, local::Local, queue::QueueLimits},
+    host::{fair_queue::FairQueue, local::Local, queue_limits::QueueLimits},
     link::{Link, RETRY},
 };
 

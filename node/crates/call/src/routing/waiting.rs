@@ -8,7 +8,7 @@ use tokio::{sync::futures::Notified, time::Instant};
 use super::{retry::pending::ReplayableRequest, slot::Slot, startup::WaitEdge};
 use crate::{
     context::{CallContext, error::CallError},
-    host::queue::{QueueLimits, QueuedCallGuard},
+    host::queue_limits::{QueueLimits, QueuedCallGuard},
 };
 
 /// A call's entry in the queue of calls waiting for a module to become available.

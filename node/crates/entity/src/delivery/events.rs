@@ -3,9 +3,9 @@
 //! Delivers the events and one-way calls committed by the entities of a single shard.
 
 mod batch;
-mod claims;
 mod deadlines;
 mod ending;
+mod handover;
 mod lanes;
 mod pauses;
 mod stalls;
@@ -55,8 +55,8 @@ use tokio::{
 use tonic::Status;
 
 use batch::DeliveryBatch;
-use claims::KnownClaims;
 use deadlines::DeadlineWatch;
+use handover::KnownClaims;
 use lanes::{BucketCursor, LanePermit, LaneWork, Lanes, ShardTime};
 use pauses::AwaitedMethods;
 use stalls::SlowKeys;

@@ -7,7 +7,7 @@ use indexmap::IndexMap;
 use outpost_proto::delivery::JobState;
 use outpost_store::jobs::{
     row::{CancelledJob, NewJob},
-    streams::{self, StreamId},
+    sequences::{self, SequenceId},
 };
 use serde::Serialize;
 
@@ -15,17 +15,17 @@ use serde::Serialize;
 #[derive(Debug, Clone, Copy)]
 pub enum JobOrder {
     Unordered,
-    /// The job runs after the earlier ones in its stream.
-    Ordered(StreamId),
-    /// The stream consists of identical jobs, so this one is only needed if all of them have started.
-    Unique(StreamId),
+    /// The job runs after the earlier ones in its sequence.
+    Ordered(SequenceId),
+    /// The sequence consists of identical jobs, so this one is only needed if all of them have started.
+    Unique(SequenceId),
 }
 
 impl JobOrder {
-    pub(super) fn stream(&self) -> Option<&StreamId> {
+    pub(super) fn sequence(&self) -> Option<&SequenceId> {
         match self {
             Self::Unordered => None,
-            Self::Ordered(stream) | Self::Unique(stream) => Some(stream),
+            Self::Ordered(sequence) | Self::Unique(sequence) => Some(sequence),
         }
     }
 }
@@ -39,7 +39,7 @@ pub(super) struct SentJob {
 struct MessageDocument<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     store: Option<String>,
-    /// The locks of the streams, in an order that prevents deadlocks.
+    /// The locks of the sequences, in an order that prevents deadlocks.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     locks: BTreeSet<u16>,
     jobs: Vec<JobRecord<'a>>,
@@ -62,7 +62,8 @@ struct JobRecord<'a> {
     sender: &'a str,
     receiver_key: String,
     payload: String,
-    stream: String,
+    #[serde(rename = "stream")]
+    sequence: String,
     is_unique: bool,
 }
 
@@ -70,7 +71,7 @@ impl SentJob {
     fn record(&self) -> JobRecord<'_> {
         const LATEST_MS: u64 = i64::MAX as u64;
         let Self { job, order } = self;
-        let state = if order.stream().is_some() { JobState::Blocked } else { job.initial_state() };
+        let state = if order.sequence().is_some() { JobState::Blocked } else { job.initial_state() };
         JobRecord {
             id: &job.id,
             nonce: job.nonce,
@@ -84,7 +85,7 @@ impl SentJob {
             sender: &job.sender,
             receiver_key: BASE64.encode(&job.receiver_key),
             payload: BASE64.encode(&job.encoded_payload()),
-            stream: order.stream().map(|stream| BASE64.encode(stream)).unwrap_or_default(),
+            sequence: order.sequence().map(|sequence| BASE64.encode(sequence)).unwrap_or_default(),
             is_unique: matches!(order, JobOrder::Unique(_)),
         }
     }
@@ -95,9 +96,9 @@ fn records<'a>(jobs: &[&'a SentJob]) -> Vec<JobRecord<'a>> {
     let mut records: Vec<JobRecord<'a>> = Vec::with_capacity(jobs.len());
     let mut unique_positions = IndexMap::new();
     for sent in jobs {
-        if let JobOrder::Unique(stream) = sent.order
+        if let JobOrder::Unique(sequence) = sent.order
             && sent.job.deadline.is_none()
-            && let position = *unique_positions.entry(stream).or_insert(records.len())
+            && let position = *unique_positions.entry(sequence).or_insert(records.len())
             && let Some(twin) = records.get_mut(position)
         {
             twin.due_ms = twin.due_ms.min(sent.job.due_at.0);
@@ -109,7 +110,7 @@ fn records<'a>(jobs: &[&'a SentJob]) -> Vec<JobRecord<'a>> {
 }
 
 pub(super) fn encode(store: Option<String>, jobs: &[&SentJob], cancelled: Vec<&CancelledJob>) -> String {
-    let locks = jobs.iter().filter_map(|job| job.order.stream()).map(streams::lock_of).collect();
+    let locks = jobs.iter().filter_map(|job| job.order.sequence()).map(sequences::lock_of).collect();
     let document = MessageDocument { store, locks, jobs: records(jobs), cancelled };
     serde_json::to_string(&document).expect("the document consists of strings and numbers")
 }

@@ -16,16 +16,16 @@ use tokio::time::{Instant, sleep};
 use super::{
     JobRunner,
     queue_state::{QueueCounts, QueueState, cron_name},
-    streams,
+    sequences,
 };
 use crate::delivery::source::{CRASH_SUSPECTS_MESSAGE, MAX_LAG_MS, MISSING_METHOD_PREFIX};
 
-/// Minimum interval between two censuses.
+/// Minimum interval between two scans.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
-/// Interval between censuses while nothing happens. They find the jobs whose notices were lost.
+/// Interval between scans while nothing happens. They find the jobs whose notices were lost.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Takes a census whenever jobs may have changed. Never returns.
+/// Scans the backlog whenever jobs may have changed. Never returns.
 pub(crate) async fn run(runner: &JobRunner) {
     let mut conditions = runner.store.condition();
     let mut states = runner.states.clone();
@@ -34,7 +34,7 @@ pub(crate) async fn run(runner: &JobRunner) {
         // The node's health probe reports store failures.
         let is_busy = count(runner).await.unwrap_or(true);
         runner.sweep_now.notify_one();
-        // A census reads the whole backlog, so limit those of all nodes together to about 5% of the time.
+        // A scan reads the whole backlog, so limit those of all nodes together to about 5% of the time.
         let nodes = states.borrow_and_update().incarnations().count().max(1) as u32;
         sleep((started_at.elapsed() * 20 * nodes).clamp(MIN_INTERVAL, IDLE_INTERVAL * nodes)).await;
         if is_busy {
@@ -49,7 +49,7 @@ pub(crate) async fn run(runner: &JobRunner) {
     }
 }
 
-/// Takes a census, and returns `true` if any job is running.
+/// Scans the backlog, and returns `true` if any job is running.
 pub(crate) async fn count(runner: &JobRunner) -> Result<bool, StoreError> {
     let _counting = runner.counting.lock().await;
     let mut by_queue: BTreeMap<String, QueueCounts> = BTreeMap::new();
@@ -75,7 +75,7 @@ pub(crate) async fn count(runner: &JobRunner) -> Result<bool, StoreError> {
         }
     }
     if by_queue.values().any(|counts| counts.blocked > 0) {
-        streams::unblock_all(runner).await?;
+        sequences::unblock_all(runner).await?;
     }
     let is_busy = by_queue.values().any(|counts| counts.running > 0);
     for queue in runner.queues() {

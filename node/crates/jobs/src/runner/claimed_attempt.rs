@@ -14,7 +14,7 @@ use outpost_proto::{
 };
 use outpost_store::{
     entry::{EntryId, REPLY_LANE},
-    jobs::row::{JobMark, JobRow, JobUpdate},
+    jobs::row::{JobRow, JobUpdate, PendingEnd},
 };
 use tokio::time::sleep;
 use tonic::Status;
@@ -229,8 +229,9 @@ impl Drop for ClaimedAttempt {
 /// update is known to have applied.
 pub(crate) async fn save(runner: &JobRunner, queue: &QueueState, update: JobUpdate) -> bool {
     let limited = runner.options(&queue.name).filter(|options| options.is_limited());
-    let holds_up_others = limited.is_some() || update.reply.is_some() || !update.stream.is_empty();
-    let linger = if update.mark == JobMark::Applied && !holds_up_others { APPLIED_LINGER } else { Duration::ZERO };
+    let holds_up_others = limited.is_some() || update.reply.is_some() || !update.sequence.is_empty();
+    let linger =
+        if update.pending_end == PendingEnd::Applied && !holds_up_others { APPLIED_LINGER } else { Duration::ZERO };
     let update = Arc::new(update);
     let is_applied = loop {
         match runner.store.update_job(Arc::clone(&update), linger).await {
@@ -243,8 +244,8 @@ pub(crate) async fn save(runner: &JobRunner, queue: &QueueState, update: JobUpda
     if has_ended {
         writer::announce_end(&runner.output_notices, &update.id);
     }
-    if has_ended && !update.stream.is_empty() {
-        runner.announce_stream(&update.stream);
+    if has_ended && !update.sequence.is_empty() {
+        runner.announce_sequence(&update.sequence);
     }
     if let Some(reply) = &update.reply {
         runner.announce(&reply.queue);

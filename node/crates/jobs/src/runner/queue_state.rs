@@ -1,4 +1,4 @@
-//! A node's state for one queue, which its worker, its attempts and the census share.
+//! A node's state for one queue, which its worker, its attempts and the backlog scan share.
 
 use std::sync::OnceLock;
 
@@ -57,7 +57,7 @@ pub(crate) struct QueueStats {
     pub(crate) counts: QueueCounts,
 }
 
-/// The unfinished jobs of a queue in the whole cluster, as of the last census.
+/// The unfinished jobs of a queue in the whole cluster, as of the last backlog scan.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct QueueCounts {
     pub(crate) scheduled: u64,

@@ -15,7 +15,7 @@ use outpost_store::{
     engine::StoreError,
     jobs::{
         output::OutputId,
-        row::JobMark,
+        row::PendingEnd,
         scans::{ClaimedJob, EXPIRED_PAGE},
     },
 };
@@ -34,7 +34,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long a process that this node has not heard of can hold a claim. It has probably only just joined.
 const UNKNOWN_PROCESS_GRACE: Duration = Duration::from_secs(30);
 
-/// Sweeps after each census, when a process goes, and when a job is cancelled or expires. Never returns.
+/// Sweeps after each backlog scan, when a process goes, and when a job is cancelled or expires. Never returns.
 pub(crate) async fn run(runner: &Arc<JobRunner>) {
     loop {
         let live = runner.live_processes();
@@ -70,14 +70,15 @@ pub(crate) async fn sweep(runner: &JobRunner) -> Result<Option<Timestamp>, Store
     let trusted = runner.clock.trusted();
     let found = runner.store.sweep_jobs(trusted.unwrap_or(Timestamp(1))).await?;
 
-    let marks: IndexMap<(&str, i64), JobMark> = found.running.iter().map(|it| ((&*it.id, it.claim), it.mark)).collect();
+    let pending_ends: IndexMap<(&str, i64), PendingEnd> =
+        found.running.iter().map(|it| ((&*it.id, it.claim), it.pending_end)).collect();
     for ((id, claim), output) in &attempts {
-        if matches!(marks.get(&(id.as_str(), *claim)), None | Some(JobMark::Cancelled)) {
+        if matches!(pending_ends.get(&(id.as_str(), *claim)), None | Some(PendingEnd::Cancelled)) {
             output.aborted.cancel();
         }
     }
     for claimed in &found.running {
-        if claimed.mark == JobMark::Cancelled && !is_own(runner, claimed) {
+        if claimed.pending_end == PendingEnd::Cancelled && !is_own(runner, claimed) {
             runner.announce_revocation(Revocation { claim: claimed.claim, job: Some(claimed.id.clone()) });
         }
     }
@@ -124,8 +125,8 @@ async fn recover(runner: &JobRunner, claimed: &ClaimedJob) -> Result<(), StoreEr
         return Ok(());
     }
     let is_own = is_own(runner, claimed);
-    let cause = match row.mark {
-        JobMark::Cancelled => "the job was cancelled".to_owned(),
+    let cause = match row.pending_end {
+        PendingEnd::Cancelled => "the job was cancelled".to_owned(),
         _ if is_own && runner.stopping.is_cancelled() => {
             format!("node `{}` reached its `node.stop_timeout`", claimed.node)
         }
@@ -143,7 +144,7 @@ async fn recover(runner: &JobRunner, claimed: &ClaimedJob) -> Result<(), StoreEr
     if !is_own {
         runner.announce_revocation(Revocation { claim: row.claim, job: None });
     }
-    if row.mark == JobMark::None {
+    if row.pending_end == PendingEnd::None {
         record_interruption(&queue, &row.job.id, &cause);
     }
     Ok(())

@@ -10,7 +10,7 @@ use outpost_proto::{
     id::{Epoch, Timestamp},
     v1::{Reply, reply},
 };
-use outpost_store::jobs::row::{JobMark, JobPayload, JobRow, JobUpdate, NewJob};
+use outpost_store::jobs::row::{JobPayload, JobRow, JobUpdate, NewJob, PendingEnd};
 use prost::Message as _;
 use tonic::Status;
 
@@ -61,13 +61,13 @@ impl<'a> Transition<'a> {
 
     /// Requires the job to have been committed by its receiver.
     pub(crate) fn applied(mut self) -> Self {
-        self.update.mark = JobMark::Applied;
+        self.update.pending_end = PendingEnd::Applied;
         self
     }
 
     /// Returns `true` if the job must end without another attempt.
     pub(crate) fn is_over(&self) -> bool {
-        self.row.mark != JobMark::None || self.is_expired() || self.runner.is_deleted(&self.row.job)
+        self.row.pending_end != PendingEnd::None || self.is_expired() || self.runner.is_deleted(&self.row.job)
     }
 
     fn is_expired(&self) -> bool {
@@ -77,11 +77,11 @@ impl<'a> Transition<'a> {
     /// Ends a job that [is over](Transition::is_over).
     pub(crate) fn end(self) -> JobUpdate {
         let job = &self.row.job;
-        if self.row.mark == JobMark::Applied {
+        if self.row.pending_end == PendingEnd::Applied {
             let reply = Reply::decode(&*self.row.outcome).unwrap_or_default();
             return self.finish(reply, None);
         }
-        if self.row.mark == JobMark::Cancelled || !self.is_expired() {
+        if self.row.pending_end == PendingEnd::Cancelled || !self.is_expired() {
             let outcome = self.failure(Status::cancelled("the job was cancelled"));
             return self.finish(outcome.to_wire(&job.queue), Some(JobState::Cancelled));
         }
@@ -206,7 +206,7 @@ impl<'a> Transition<'a> {
             history.count > max_attempts.unwrap_or(self.runner.policy.max_attempts).max(MAX_CRASHES);
 
         let is_dead_letter = history.is_dead_letter;
-        let error = if self.row.mark == JobMark::Applied { "" } else { cause };
+        let error = if self.row.pending_end == PendingEnd::Applied { "" } else { cause };
         let transition = self.log_attempt(error);
         if is_dead_letter { transition.retry(false, None) } else { transition.release(Duration::ZERO) }
     }

@@ -16,7 +16,7 @@ use outpost_call::{
     context::marks::PollSite,
     host::{
         bulkhead::{executor::Executor, limiter::Limiter},
-        queue::QueueLimits,
+        queue_limits::QueueLimits,
         shard::Shard,
     },
     routing::{module::ModuleInfo, pool::Pool},

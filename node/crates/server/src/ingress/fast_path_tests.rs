@@ -28,7 +28,7 @@ use outpost_call::{
         encoded::{EncodedFuture, EncodedService, call_encoded},
         fair_queue::QueueClaim,
         local::{Direct, GrpcService, Local},
-        queue::QueueLimits,
+        queue_limits::QueueLimits,
     },
     link::Links,
     routing::{

@@ -11,8 +11,8 @@ use outpost_proto::{delivery::JOBS_MODULE, id::Timestamp, shard::Key};
 use super::updates::transpose;
 use crate::{
     engine::{SqlTransaction, StoreError, StoreValue},
+    group_commit::GroupResults,
     node_store::NodeStore,
-    queue::GroupResults,
     range_read::{RangeRead, RangeSource},
 };
 

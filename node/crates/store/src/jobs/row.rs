@@ -72,8 +72,8 @@ pub struct NewJob {
     /// Path of the sender's method that receives the outcome. Empty if the job has no reply.
     pub reply_to: String,
     pub payload: JobPayload,
-    /// The [stream](super::streams) that the job belongs to. Empty if the job is unordered.
-    pub stream: Vec<u8>,
+    /// The [sequence](super::sequences) that the job belongs to, from the column `stream`. Empty if the job is unordered.
+    pub sequence: Vec<u8>,
 }
 
 /// A job that a transaction cancels, provided that `sender` has enqueued it.
@@ -84,12 +84,12 @@ pub struct CancelledJob {
 }
 
 impl NewJob {
-    /// The start of a statement that inserts [`NewJob::values`], followed by the stream.
+    /// The start of a statement that inserts [`NewJob::values`], followed by the sequence.
     pub const INSERT: &str = "INSERT INTO outpost_jobs (id, nonce, priority, created_ms, due_ms, deadline_ms, state, \
                               queue, key, sender, sender_key, receiver_key, reply_to, payload, since_ms, stream)";
 
     pub fn initial_state(&self) -> JobState {
-        if !self.stream.is_empty() {
+        if !self.sequence.is_empty() {
             return JobState::Blocked;
         }
         if self.due_at > self.created_at { JobState::Scheduled } else { JobState::Ready }
@@ -129,7 +129,7 @@ impl NewJob {
 ///
 /// The discriminants are stored in the `mark` column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum JobMark {
+pub enum PendingEnd {
     None = 0,
     /// The job was cancelled. This also sets its deadline to the distant past, where a sweep finds it.
     Cancelled = 1,
@@ -137,7 +137,7 @@ pub enum JobMark {
     Applied = 2,
 }
 
-impl JobMark {
+impl PendingEnd {
     pub(crate) fn read(row: &mut Columns) -> Result<Self, StoreError> {
         Ok(match row.number()? {
             1 => Self::Cancelled,
@@ -161,7 +161,7 @@ pub struct JobRow {
     /// Position of the job in the order of insertion.
     pub number: i64,
     pub state: JobState,
-    pub mark: JobMark,
+    pub pending_end: PendingEnd,
     /// Random number that identifies the latest attempt.
     pub claim: i64,
     /// Name of the node that made the latest attempt.
@@ -171,7 +171,7 @@ pub struct JobRow {
     /// The retry state, without the running attempt.
     pub history: Attempts,
     pub log: AttemptLog,
-    /// The encoded reply, if the job has one and is marked as applied.
+    /// The encoded reply, if the job has one and has been applied.
     pub outcome: Vec<u8>,
 }
 
@@ -191,13 +191,13 @@ impl JobRow {
             receiver_key: row.bytes()?,
             reply_to: row.text()?,
             payload: JobPayload::decode(Bytes::from(row.bytes()?)).unwrap_or_else(|_| JobPayload::corrupt()),
-            stream: row.bytes()?,
+            sequence: row.bytes()?,
         };
         Ok(Self {
             job,
             number: row.number()?,
             state: read_state(&mut row)?,
-            mark: JobMark::read(&mut row)?,
+            pending_end: PendingEnd::read(&mut row)?,
             claim: row.number()?,
             node: row.text()?,
             since: row.time()?,
@@ -213,7 +213,7 @@ impl JobRow {
             id: self.job.id.clone(),
             claim: self.claim,
             from: self.state,
-            mark: self.mark,
+            pending_end: self.pending_end,
             state: self.state,
             due_at: self.job.due_at,
             since: self.since,
@@ -223,7 +223,7 @@ impl JobRow {
             history: self.history.clone(),
             log: self.log.clone(),
             reply: None,
-            stream: self.job.stream.clone(),
+            sequence: self.job.sequence.clone(),
         }
     }
 }
@@ -233,13 +233,13 @@ pub(crate) fn read_state(row: &mut Columns) -> Result<JobState, StoreError> {
     Ok(JobState::from_name(&row.text()?).unwrap_or(JobState::DeadLetter))
 }
 
-/// A change to a job, which has no effect unless the job has the given claim, state and mark. It clears the mark.
+/// A change to a job, which has no effect unless the job has the given claim, state and pending end, which it clears.
 #[derive(Debug, Clone)]
 pub struct JobUpdate {
     pub id: String,
     pub claim: i64,
     pub from: JobState,
-    pub mark: JobMark,
+    pub pending_end: PendingEnd,
     pub state: JobState,
     pub due_at: Timestamp,
     pub since: Timestamp,
@@ -252,6 +252,6 @@ pub struct JobUpdate {
     pub log: AttemptLog,
     /// The job that delivers the reply, which is enqueued if and only if the update applies (INV-25).
     pub reply: Option<NewJob>,
-    /// The stream whose next job may start once this one has finished.
-    pub stream: Vec<u8>,
+    /// The sequence whose next job may start once this one has finished.
+    pub sequence: Vec<u8>,
 }

@@ -9,7 +9,7 @@ use outpost_proto::{
 
 use super::{
     output::OutputId,
-    row::{JobMark, JobRow, job_columns, read_state},
+    row::{JobRow, PendingEnd, job_columns, read_state},
 };
 use crate::{
     database::StoreDatabase,
@@ -41,7 +41,7 @@ pub struct StateCount {
 pub struct ClaimedJob {
     pub id: String,
     pub claim: i64,
-    pub mark: JobMark,
+    pub pending_end: PendingEnd,
     pub node: String,
     pub generation: u64,
     pub claimed_at: Timestamp,
@@ -175,7 +175,7 @@ impl NodeStore {
             running.push(ClaimedJob {
                 id: row.text()?,
                 claim: row.number()?,
-                mark: JobMark::read(&mut row)?,
+                pending_end: PendingEnd::read(&mut row)?,
                 node: row.text()?,
                 generation: row.number()?.cast_unsigned(),
                 claimed_at: row.time()?,

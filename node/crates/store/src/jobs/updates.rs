@@ -10,8 +10,8 @@ use super::row::{JobPayload, JobRow, JobUpdate, NewJob, job_columns};
 use crate::{
     batch::WriteRequest,
     engine::{SqlTransaction, StoreError, StoreValue},
+    group_commit::GroupResults,
     node_store::NodeStore,
-    queue::GroupResults,
 };
 
 /// The lock keeps the job as it is until the statement that updates it.
@@ -40,7 +40,7 @@ const UPDATE: &str = "WITH batch (_id, _claim, _from, _mark, _state, _due_ms, _s
 
 impl JobUpdate {
     fn condition(&self) -> [StoreValue; 4] {
-        [self.id.as_str().into(), self.claim.into(), self.from.as_str().into(), (self.mark as i64).into()]
+        [self.id.as_str().into(), self.claim.into(), self.from.as_str().into(), (self.pending_end as i64).into()]
     }
 
     fn values(&self) -> impl Iterator<Item = StoreValue> {
@@ -100,7 +100,7 @@ impl NodeStore {
         self.job_updates.submit_with_linger(linger, update, bytes).await
     }
 
-    /// Marks unfinished jobs as cancelled, and returns the number of those that had no mark yet.
+    /// Cancels unfinished jobs, and returns the number of those that had no pending end yet.
     pub async fn cancel_jobs(&self, ids: &[String]) -> Result<usize, StoreError> {
         const CANCEL: &str = "UPDATE outpost_jobs SET mark = 1, deadline_ms = 1 \
                               WHERE id = ANY ($1) AND mark = 0 AND expires_ms = 0 RETURNING id";

@@ -18,7 +18,7 @@ use crate::{
     context::error::BudgetLimit,
     host::{
         fair_queue::{FairQueue, QueueClaim, Share},
-        queue::QueueLimits,
+        queue_limits::QueueLimits,
     },
 };
 

@@ -14,7 +14,7 @@ use crate::{
         arrival::ForwardedContext,
         error::{BudgetLimit, CallError},
     },
-    host::queue::QueueLimits,
+    host::queue_limits::QueueLimits,
     routing::{
         attempt::{Attempt, RetryWhen},
         pool::{Pool, PoolPermit},

@@ -14,7 +14,7 @@ use tonic::{Code, Status, body::Body};
 use super::CATCH_UP_TIMEOUT;
 use crate::{
     context::message::code_in,
-    host::queue::QueueLimits,
+    host::queue_limits::QueueLimits,
     link::Links,
     routing::{balance::HostSet, incoming::IncomingCall, module::ModuleInfo, slot::Slot, target::SlotTarget},
 };

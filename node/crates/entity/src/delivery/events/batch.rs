@@ -26,8 +26,8 @@ use tonic::{Code, Status};
 
 use super::{
     Dispatcher,
-    claims::HeldClaim,
     ending::final_report,
+    handover::HeldClaim,
     lanes::{LanePermit, StreamStatus, time_to_attempt, time_to_expiry},
 };
 use entry::EntryDelivery;

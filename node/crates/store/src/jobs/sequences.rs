@@ -1,6 +1,6 @@
 //! Orders the jobs that entities and the application's SQL transactions have sent.
 //!
-//! The jobs of a *stream* run one at a time, whatever their methods. Each is inserted as blocked, and is unblocked once
+//! The jobs of a *sequence* run one at a time, whatever their methods. Each is inserted as blocked, and is unblocked once
 //! it is the first unfinished one. That is a separate statement, which the sender runs after its commit and the previous
 //! job's node after storing its result. Whichever of them comes last sees both changes, so neither waits for the other.
 //! On SQLite, triggers unblock the job in the transaction itself, and the statement only finds its queue.
@@ -11,26 +11,26 @@ use crate::{
     node_store::NodeStore,
 };
 
-/// Number of advisory locks that all streams share, so that they cannot fill the server's lock table.
+/// Number of advisory locks that all sequences share, so that they cannot fill the server's lock table.
 const LOCKS: u16 = 1024;
 
-/// A hash of the keys that identify a stream.
-pub type StreamId = [u8; 16];
+/// A hash of the keys that identify a sequence.
+pub type SequenceId = [u8; 16];
 
-/// Returns the advisory lock that a transaction holds while it adds to a stream.
-pub fn lock_of(stream: &StreamId) -> u16 {
-    u16::from_be_bytes([stream[0], stream[1]]) % LOCKS
+/// Returns the advisory lock that a transaction holds while it adds to a sequence.
+pub fn lock_of(sequence: &SequenceId) -> u16 {
+    u16::from_be_bytes([sequence[0], sequence[1]]) % LOCKS
 }
 
-/// Builds the statement that unblocks the first job in each of the selected streams.
+/// Builds the statement that unblocks the first job in each of the selected sequences.
 ///
-/// Whoever has locked a blocked job has cancelled it or added to its stream, and so runs this statement later.
+/// Whoever has locked a blocked job has cancelled it or added to its sequence, and so runs this statement later.
 macro_rules! unblock {
-    ($streams:literal) => {
+    ($sequences:literal) => {
         concat!(
             "UPDATE outpost_jobs SET state = CASE WHEN due_ms > created_ms THEN 'scheduled' ELSE 'ready' END \
              WHERE ctid = ANY (ARRAY(SELECT job.ctid FROM ",
-            $streams,
+            $sequences,
             " AS batch (_stream), LATERAL ( \
                  SELECT ctid FROM outpost_jobs WHERE state || '' = 'blocked' AND id = ( \
                      SELECT id FROM outpost_jobs WHERE stream = _stream AND length(stream) > 0 AND expires_ms = 0 \
@@ -43,8 +43,8 @@ macro_rules! unblock {
 }
 
 impl NodeStore {
-    /// Unblocks the jobs that are first in the given streams, and returns their queues.
-    pub async fn unblock_streams(&self, streams: &[Vec<u8>]) -> Result<Vec<String>, StoreError> {
+    /// Unblocks the jobs that are first in the given sequences, and returns their queues.
+    pub async fn unblock_sequences(&self, sequences: &[Vec<u8>]) -> Result<Vec<String>, StoreError> {
         let sql = match self.database.dialect() {
             Dialect::Postgres => unblock!("unnest($1)"),
             Dialect::Sqlite => {
@@ -52,11 +52,11 @@ impl NodeStore {
                  ORDER BY number LIMIT 1"
             }
         };
-        self.unblock(sql, vec![StoreValue::array(streams, Vec::as_slice)]).await
+        self.unblock(sql, vec![StoreValue::array(sequences, Vec::as_slice)]).await
     }
 
-    /// Like [`NodeStore::unblock_streams`], but for all of them. This reads every job that is in a stream.
-    pub async fn unblock_all_streams(&self) -> Result<Vec<String>, StoreError> {
+    /// Like [`NodeStore::unblock_sequences`], but for all of them. This reads every job that is in a sequence.
+    pub async fn unblock_all_sequences(&self) -> Result<Vec<String>, StoreError> {
         if self.database.dialect() == Dialect::Sqlite {
             return Ok(Vec::new());
         }
@@ -69,11 +69,11 @@ impl NodeStore {
         rows.into_iter().map(|mut row| row.text()).collect()
     }
 
-    /// Returns the ID of the first unfinished job in a stream.
-    pub async fn first_in_stream(&self, stream: &[u8]) -> Result<Option<String>, StoreError> {
+    /// Returns the ID of the first unfinished job in a sequence.
+    pub async fn first_in_sequence(&self, sequence: &[u8]) -> Result<Option<String>, StoreError> {
         const READ: &str = "SELECT id FROM outpost_jobs WHERE stream = $1 AND length(stream) > 0 AND expires_ms = 0 \
                             AND NOT (is_unique AND state = 'dead-letter') ORDER BY number LIMIT 1";
-        let [mut rows] = self.transact(SqlTransaction::default().read(READ, vec![stream.into()])).await?;
+        let [mut rows] = self.transact(SqlTransaction::default().read(READ, vec![sequence.into()])).await?;
         rows.pop().map(|mut row| row.text()).transpose()
     }
 }
