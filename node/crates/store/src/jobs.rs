@@ -6,7 +6,7 @@
 //! Whoever cancels a job, or commits it as part of an entity's change, only sets its [pending end](row::PendingEnd). Such a write
 //! needs to know nothing else about the job, so it fits into any transaction. A node then ends the job accordingly.
 //!
-//! Some conditions are written as `state || ''`. That keeps the planner from preferring an index of the state to the
+//! The long statements are in `jobs/sql`. Some conditions are written as `state || ''`. That keeps the planner from preferring an index of the state to the
 //! primary key, which it would do whenever its statistics say that no job is in that state.
 
 pub mod claims;

@@ -21,56 +21,16 @@ use crate::{
 /// Maximum number of keys that one statement of a snapshot reads.
 const KEYS_PER_PAGE: usize = 128;
 
-const PROMOTE: &str = "UPDATE outpost_jobs SET state = 'ready', holds_key = 0 WHERE ctid = ANY (ARRAY( \
-         SELECT ctid FROM outpost_jobs WHERE state = 'scheduled' AND queue = $1 AND due_ms <= $2 \
-         ORDER BY due_ms LIMIT 1000 FOR UPDATE SKIP LOCKED \
-     ))";
+const PROMOTE: &str = include_str!("sql/promote.sql");
 const NEXT_DUE: &str =
     "SELECT due_ms FROM outpost_jobs WHERE state = 'scheduled' AND queue = $1 ORDER BY due_ms LIMIT 1";
 
 /// Visits each key with one index lookup, however many jobs it has.
-const READ_KEYS: &str = "WITH RECURSIVE page (_key, _position) AS ( \
-         SELECT (SELECT key FROM outpost_jobs WHERE state = 'ready' AND queue = $1 AND key >= $2 ORDER BY key LIMIT 1), 1 \
-         UNION ALL \
-         SELECT (SELECT key FROM outpost_jobs WHERE state = 'ready' AND queue = $1 AND key > _key ORDER BY key LIMIT 1), \
-             _position + 1 \
-         FROM page WHERE _key IS NOT NULL AND _position < $3 \
-     ) \
-     SELECT _key, \
-         (SELECT count(*) FROM ( \
-             SELECT 1 FROM outpost_jobs WHERE state = 'ready' AND queue = $1 AND key = _key LIMIT $4 \
-         ) AS ready), \
-         coalesce((SELECT holds_key FROM outpost_jobs WHERE holds_key = 1 AND queue = $1 AND key = _key LIMIT 1), 0), \
-         coalesce((SELECT next_us FROM outpost_queue_keys WHERE name = $5 AND key = _key), 0), \
-         coalesce((SELECT limits FROM outpost_queue_keys WHERE name = $5 AND key = _key), '') \
-     FROM page WHERE _key IS NOT NULL";
+const READ_KEYS: &str = include_str!("sql/read_keys.sql");
 
-/// Builds the statement that claims jobs, given the condition that selects them.
-///
-/// A job's due time never goes back, so that a node with a slow clock doesn't repeat the occurrence of a cron job.
-macro_rules! claim {
-    ($selection:literal) => {
-        concat!(
-            "UPDATE outpost_jobs SET state = 'running', claim = $5, node = $6, generation = $7, \
-             due_ms = CASE WHEN due_ms > $8 THEN due_ms ELSE $8 END WHERE ",
-            $selection,
-            " AND ($9 = '' OR (SELECT version FROM outpost_queues WHERE name = $9) = $5) RETURNING ",
-            job_columns!()
-        )
-    };
-}
-const CLAIM_POSTGRES: &str = claim!(
-    "ctid = ANY (ARRAY(SELECT job.ctid FROM unnest($1, $2, $3) AS batch (_first, _last, _count), LATERAL ( \
-         SELECT ctid FROM outpost_jobs WHERE state = 'ready' AND queue = $4 AND key BETWEEN _first AND _last \
-         ORDER BY key, priority DESC, number LIMIT _count FOR UPDATE SKIP LOCKED \
-     ) AS job))"
-);
-const CLAIM_SQLITE: &str = claim!(
-    "number IN ( \
-         SELECT number FROM outpost_jobs WHERE state = 'ready' AND queue = $4 AND key BETWEEN $1 AND $2 \
-         ORDER BY key, priority DESC, number LIMIT $3 \
-     )"
-);
+// A job's due time never goes back, so that a node with a slow clock doesn't repeat the occurrence of a cron job.
+const CLAIM_POSTGRES: &str = concat!(include_str!("sql/claim_postgres.sql"), "RETURNING ", job_columns!());
+const CLAIM_SQLITE: &str = concat!(include_str!("sql/claim_sqlite.sql"), "RETURNING ", job_columns!());
 
 /// The process that claims jobs from a queue.
 #[derive(Debug)]
@@ -263,10 +223,7 @@ impl NodeStore {
     ) -> Result<Vec<JobRow>, StoreError> {
         const REPLACE_VERSION: &str = "INSERT INTO outpost_queues (name, version, next_us) VALUES ($1, $2, $3) \
              ON CONFLICT (name) DO UPDATE SET version = $2, next_us = $3 WHERE outpost_queues.version = $4";
-        const SAVE_RATES: &str = "WITH batch (_key, _next_us) AS (SELECT * FROM unnest($1, $2)) \
-             INSERT INTO outpost_queue_keys (name, key, next_us, limits) SELECT $3, _key, _next_us, '' FROM batch \
-             WHERE (SELECT version FROM outpost_queues WHERE name = $3) = $4 \
-             ON CONFLICT (name, key) DO UPDATE SET next_us = excluded.next_us";
+        const SAVE_RATES: &str = include_str!("sql/save_rates.sql");
         let name = group.name.as_str();
         let values = vec![name.into(), request.claim.into(), plan.next_us.cast_signed().into(), plan.version.into()];
         let mut transaction = SqlTransaction::default().write(REPLACE_VERSION, values);

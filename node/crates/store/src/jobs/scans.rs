@@ -126,13 +126,7 @@ impl NodeStore {
     /// Counts the unfinished jobs. This reads all of them.
     pub async fn count_jobs(&self) -> Result<Vec<StateCount>, StoreError> {
         // A job is not overdue while another one holds its key. If that one is in trouble, it is reported itself.
-        const COUNT: &str = "SELECT queue, state, count(*), min(due_ms), min(CASE \
-                 WHEN (queue, key) IN (SELECT queue, key FROM outpost_jobs WHERE holds_key = 1) \
-                 THEN 9223372036854775807 ELSE since_ms \
-             END), max(error) FROM outpost_jobs WHERE state = 'ready' GROUP BY queue, state \
-             UNION ALL SELECT queue, state, count(*), min(due_ms), min(since_ms), max(error) FROM outpost_jobs \
-             WHERE state = 'scheduled' OR state = 'running' OR state = 'dead-letter' OR state = 'blocked' \
-             GROUP BY state, queue";
+        const COUNT: &str = include_str!("sql/count.sql");
         let [rows] = self.transact(SqlTransaction::default().read(COUNT, Vec::new())).await?;
         let mut counts = Vec::new();
         for mut row in rows {
@@ -256,10 +250,7 @@ impl NodeStore {
 
     /// Deletes jobs, and detaches their output so that it is removed in the background.
     pub async fn delete_jobs(&self, jobs: &[JobKeys]) -> Result<(), StoreError> {
-        const DELETE: &str = "WITH batch (_id, _nonce) AS (SELECT * FROM unnest($1, $2)) \
-             DELETE FROM outpost_jobs WHERE ctid = ANY (ARRAY( \
-                 SELECT (SELECT ctid FROM outpost_jobs WHERE id = _id AND nonce = _nonce FOR UPDATE) FROM batch \
-             ))";
+        const DELETE: &str = include_str!("sql/delete.sql");
         const DETACH: &str = "UPDATE outpost_collections SET key = NULL WHERE id = ANY ($1) AND module || '' = $2";
         if jobs.is_empty() {
             return Ok(());

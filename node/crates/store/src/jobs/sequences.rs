@@ -27,18 +27,7 @@ pub fn lock_of(sequence: &SequenceId) -> u16 {
 /// Whoever has locked a blocked job has cancelled it or added to its sequence, and so runs this statement later.
 macro_rules! unblock {
     ($sequences:literal) => {
-        concat!(
-            "UPDATE outpost_jobs SET state = CASE WHEN due_ms > created_ms THEN 'scheduled' ELSE 'ready' END \
-             WHERE ctid = ANY (ARRAY(SELECT job.ctid FROM ",
-            $sequences,
-            " AS batch (_stream), LATERAL ( \
-                 SELECT ctid FROM outpost_jobs WHERE state || '' = 'blocked' AND id = ( \
-                     SELECT id FROM outpost_jobs WHERE stream = _stream AND length(stream) > 0 AND expires_ms = 0 \
-                         AND NOT (is_unique AND state = 'dead-letter') \
-                     ORDER BY number LIMIT 1 \
-                 ) FOR UPDATE SKIP LOCKED \
-             ) AS job)) RETURNING queue"
-        )
+        concat!("WITH batch (_stream) AS (", $sequences, ") ", include_str!("sql/unblock.sql"))
     };
 }
 
@@ -46,7 +35,7 @@ impl NodeStore {
     /// Unblocks the jobs that are first in the given sequences, and returns their queues.
     pub async fn unblock_sequences(&self, sequences: &[Vec<u8>]) -> Result<Vec<String>, StoreError> {
         let sql = match self.database.dialect() {
-            Dialect::Postgres => unblock!("unnest($1)"),
+            Dialect::Postgres => unblock!("SELECT * FROM unnest($1)"),
             Dialect::Sqlite => {
                 "SELECT queue FROM outpost_jobs WHERE stream = $1 AND length(stream) > 0 AND expires_ms = 0 \
                  ORDER BY number LIMIT 1"
@@ -60,7 +49,7 @@ impl NodeStore {
         if self.database.dialect() == Dialect::Sqlite {
             return Ok(Vec::new());
         }
-        let sql = unblock!("(SELECT DISTINCT stream FROM outpost_jobs WHERE length(stream) > 0 AND expires_ms = 0)");
+        let sql = unblock!("SELECT DISTINCT stream FROM outpost_jobs WHERE length(stream) > 0 AND expires_ms = 0");
         self.unblock(sql, Vec::new()).await
     }
 

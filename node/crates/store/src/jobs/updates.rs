@@ -15,28 +15,10 @@ use crate::{
 };
 
 /// The lock keeps the job as it is until the statement that updates it.
-const INSERT_REPLIES: &str = "WITH batch (_id, _nonce, _priority, _created_ms, _due_ms, _deadline_ms, _state, _queue, _key, \
-         _sender, _sender_key, _receiver_key, _reply_to, _payload, _since_ms, _job, _claim, _from, _mark) AS ( \
-         SELECT * FROM unnest($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19) \
-     ) \
-     INSERT INTO outpost_jobs (id, nonce, priority, created_ms, due_ms, deadline_ms, state, queue, key, sender, \
-         sender_key, receiver_key, reply_to, payload, since_ms) \
-     SELECT _id, _nonce, _priority, _created_ms, _due_ms, _deadline_ms, _state, _queue, _key, _sender, _sender_key, \
-         _receiver_key, _reply_to, _payload, _since_ms FROM batch \
-     WHERE (SELECT 1 FROM outpost_jobs WHERE id = _job AND claim = _claim AND state = _from AND mark = _mark FOR UPDATE) = 1 \
-     ON CONFLICT DO NOTHING";
+const INSERT_REPLIES: &str = include_str!("sql/insert_replies.sql");
 
 /// With a join on the ID, the planner could scan an entire index of a table that it believes to be empty.
-const UPDATE: &str = "WITH batch (_id, _claim, _from, _mark, _state, _due_ms, _since_ms, _deadline_ms, _expires_ms, \
-         _holds_key, _error, _history, _attempts) AS ( \
-         SELECT * FROM unnest($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13) \
-     ) \
-     UPDATE outpost_jobs SET state = _state, due_ms = _due_ms, since_ms = _since_ms, deadline_ms = _deadline_ms, \
-         expires_ms = _expires_ms, holds_key = _holds_key, error = _error, history = _history, attempts = _attempts, \
-         mark = 0 \
-     FROM batch WHERE outpost_jobs.ctid = (SELECT job.ctid FROM outpost_jobs AS job WHERE job.id = _id) \
-         AND claim = _claim AND state = _from AND mark = _mark \
-     RETURNING id";
+const UPDATE: &str = include_str!("sql/update.sql");
 
 impl JobUpdate {
     fn condition(&self) -> [StoreValue; 4] {
@@ -111,9 +93,7 @@ impl NodeStore {
 
     /// Makes scheduled jobs and dead letters ready, and returns their number. Dead letters get all their attempts back.
     pub async fn retry_jobs(&self, ids: &[String], now: Timestamp) -> Result<usize, StoreError> {
-        const RETRY: &str = "UPDATE outpost_jobs SET state = 'ready', due_ms = $2, since_ms = $2, holds_key = 0, \
-                 history = CASE WHEN state = 'dead-letter' THEN $3 ELSE history END \
-             WHERE id = ANY ($1) AND mark <> 1 AND state || '' IN ('scheduled', 'dead-letter') RETURNING id";
+        const RETRY: &str = include_str!("sql/retry.sql");
         let values = vec![StoreValue::array(ids, String::as_str), now.into(), StoreValue::Bytes(Vec::new())];
         let [retried] = self.transact(SqlTransaction::default().write(RETRY, values)).await?;
         Ok(retried.len())
