@@ -187,7 +187,11 @@ pub use outpost_module::service::{
     refusal::{Refusal, ServiceError},
     server::RustServer,
 };
-pub use outpost_module::state::snapshot::{SerdeState, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};
+pub use outpost_module::state::{
+    chunks::{SnapshotError, SnapshotReader, SnapshotWriter},
+    serde_state::SerdeState,
+    snapshot::{Snapshot, State},
+};
 pub use outpost_module::{
     Arguments, Broadcast, Budget, Config, Context, Factory, Parameter, ProgramError, Resource, RestartPolicy,
     ServiceSet, Services, Shards, StartError, StateClass, Subscription, fence, services,

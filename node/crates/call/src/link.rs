@@ -12,6 +12,7 @@
 //! Request and response bodies are forwarded as opaque bytes and are never decoded here.
 
 pub mod cluster_check;
+mod connection;
 mod error;
 pub mod external;
 pub mod frame;
@@ -19,13 +20,12 @@ pub mod lane;
 pub(crate) mod mux_client;
 pub(crate) mod outgoing_stream;
 pub mod received_body;
+mod registry;
 pub mod send_queue;
 
 use std::{
-    collections::HashMap,
     future::poll_fn,
     net::SocketAddr,
-    panic::AssertUnwindSafe,
     pin::pin,
     sync::{
         Arc,
@@ -34,7 +34,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use futures_util::FutureExt as _;
 use http::{
     HeaderValue, Method, StatusCode, Version, header,
     uri::{self, Authority, PathAndQuery},
@@ -53,13 +53,8 @@ use outpost_proto::{
     cluster::v1::{MultiplexResponse, MuxCall, MuxReply},
     id::{ModuleName, NodeId},
 };
-use outpost_security::{ConnectionLifetime, LifetimeEvent, NodeTls};
-use parking_lot::Mutex;
-use tokio::{
-    sync::{Notify, watch},
-    task::{AbortHandle, JoinSet},
-    time::{Instant, sleep, timeout},
-};
+use outpost_security::NodeTls;
+use tokio::time::{Instant, timeout};
 use tokio_util::io::InspectReader;
 use tonic::{Code, Status, Streaming, body::Body};
 use tonic_prost::ProstDecoder;
@@ -72,11 +67,13 @@ use crate::{
     },
     executor::{CoalescedWrites, ConnectionTask, PollLoop, StreamExecutor, YieldOnce},
 };
+use connection::{ConnectionFuture, ManagedConnection, NewConnection};
 use error::LinkError;
 use frame::EncodedCall;
 use lane::Lane;
 use mux_client::{MuxClient, MuxOutcome};
 use received_body::ReceivedBody;
+pub use {connection::ConnectionStats, registry::Links};
 
 /// Timeout for establishing a connection. The same timeout applies to opening the mux stream.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -88,9 +85,6 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest expected gap between reads from a healthy peer, in milliseconds. A peer that answers keepalive pings should
 /// never be silent for longer.
 const MAX_SILENCE_MS: u64 = 750;
-const RECONNECT: Backoff = Backoff::new(Duration::from_millis(15), Duration::from_millis(750));
-/// Minimum time a connection must stay up for the reconnect backoff to be reset.
-const STABLE_AFTER: Duration = Duration::from_secs(1);
 /// Backoff for retrying a call or health check after a peer failure.
 pub(crate) const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// HTTP/2 stream flow control window, which limits the amount of unread data per call.
@@ -146,23 +140,6 @@ pub struct Link {
     trust: Opaque<NodeTls>,
     /// The `:authority` sent with each request, which identifies the target node and its cluster.
     authority: Authority,
-}
-
-/// A connection that is established lazily and reconnects automatically.
-#[derive(Debug)]
-struct ManagedConnection<T> {
-    state: watch::Sender<ConnectionState<T>>,
-    established: AtomicU64,
-    failed: AtomicU64,
-    /// Notified when a call is waiting for the connection.
-    demand: Notify,
-}
-
-#[derive(Debug, Clone)]
-enum ConnectionState<T> {
-    Connecting,
-    Up(T),
-    Down(Arc<LinkError>),
 }
 
 /// The response to a multiplexed call.
@@ -481,224 +458,9 @@ impl Link {
     }
 }
 
-impl<T: Clone> ManagedConnection<T> {
-    fn new() -> Self {
-        Self {
-            state: watch::Sender::new(ConnectionState::Connecting),
-            established: AtomicU64::new(0),
-            failed: AtomicU64::new(0),
-            demand: Notify::new(),
-        }
-    }
-
-    fn is_down(&self) -> bool {
-        matches!(&*self.state.borrow(), ConnectionState::Down(_))
-    }
-
-    /// Returns the connection if it is currently up and usable.
-    fn now(&self, is_usable: impl Fn(&T) -> bool) -> Option<T> {
-        match &*self.state.borrow() {
-            ConnectionState::Up(up) if is_usable(up) => Some(up.clone()),
-            _ => None,
-        }
-    }
-
-    /// Returns the connection, waiting for it to be established if necessary. Fails immediately if the last connection
-    /// attempt failed.
-    async fn get(&self, is_usable: impl Fn(&T) -> bool) -> Result<T, Arc<LinkError>> {
-        // Fast path: avoid subscribing to the watch channel if the connection is already up.
-        if let Some(up) = self.now(&is_usable) {
-            return Ok(up);
-        }
-        let mut watched = self.state.subscribe();
-        loop {
-            match &*watched.borrow_and_update() {
-                ConnectionState::Up(up) if is_usable(up) => return Ok(up.clone()),
-                ConnectionState::Down(reason) => return Err(Arc::clone(reason)),
-                ConnectionState::Up(_) | ConnectionState::Connecting => self.demand.notify_one(),
-            }
-            if watched.changed().await.is_err() {
-                return Err(Arc::new(LinkError::Stopping));
-            }
-        }
-    }
-
-    /// Opens the connection when the first call needs it, and maintains it from then on.
-    ///
-    /// New connections are opened with `connect`. When a connection becomes unusable or is about to expire, it is
-    /// replaced and passed to `retire`.
-    async fn keep(
-        &self,
-        link: &Link,
-        connect: for<'a> fn(&'a Link) -> ConnectFuture<'a, T>,
-        is_usable: fn(&T) -> bool,
-        retire: fn(T),
-    ) {
-        // Wake up any callers still waiting for a connection if this future is dropped or panics.
-        let _ending = CloseOnDrop(self);
-        self.demand.notified().await;
-        let mut failures = 0_u32;
-        // `draining` holds retired connections that still have calls in flight. `last` is an expiring connection that
-        // stays in use until its replacement is up.
-        let mut draining = FuturesUnordered::new();
-        let mut last: Option<T> = None;
-        loop {
-            match await_while_draining(&mut draining, connect(link)).await {
-                Ok(NewConnection { up, mut connection, mut lifetime }) => {
-                    tracing::debug!(peer_node_id = %link.node, address = %link.address, "connected");
-                    self.established.fetch_add(1, Ordering::Relaxed);
-                    let since = Instant::now();
-                    self.state.send_replace(ConnectionState::Up(up.clone()));
-                    // Retire the previous connection only after publishing its replacement, so that callers always find
-                    // a usable one.
-                    if let Some(last) = last.take() {
-                        retire(last);
-                    }
-                    let ended = loop {
-                        tokio::select! {
-                            // Poll the connection last, since it may always have work to do and would starve the other
-                            // branches.
-                            biased;
-                            next_event = lifetime.next_event() => break match next_event {
-                                LifetimeEvent::Renew => RetireReason::Renew,
-                                LifetimeEvent::Drain | LifetimeEvent::Close => RetireReason::Drain,
-                            },
-                            Some(()) = draining.next() => {}
-                            // A caller may have found that the peer stopped accepting calls, even though the connection
-                            // is still open for earlier ones.
-                            () = self.demand.notified() => if !is_usable(&up) {
-                                break RetireReason::Drain;
-                            },
-                            // Treat a panic in the connection task as a closed connection.
-                            error = AssertUnwindSafe(&mut connection).catch_unwind() => {
-                                break RetireReason::Ended(error.unwrap_or(None));
-                            }
-                        }
-                    };
-                    let lasted = since.elapsed() >= STABLE_AFTER;
-                    if !matches!(ended, RetireReason::Ended(_)) {
-                        tracing::debug!(peer_node_id = %link.node, "replacing connection");
-                        draining.push(drain(connection));
-                    }
-                    let error = match ended {
-                        RetireReason::Renew if lasted => {
-                            last = Some(up);
-                            continue;
-                        }
-                        RetireReason::Renew | RetireReason::Drain => {
-                            retire(up);
-                            None
-                        }
-                        RetireReason::Ended(error) => error,
-                    };
-                    let text = error.as_ref().map(ToString::to_string);
-                    tracing::debug!(peer_node_id = %link.node, error = text, "connection closed");
-                    if lasted {
-                        failures = 0;
-                        self.state.send_replace(ConnectionState::Connecting);
-                        continue;
-                    }
-                    // A short-lived connection suggests that the peer is shutting down. Mark the link as down so that
-                    // calls go elsewhere instead of waiting.
-                    let reason = error.unwrap_or(LinkError::ShortLived);
-                    self.state.send_replace(ConnectionState::Down(reason.into()));
-                }
-                Err(error) => {
-                    let text = error.to_string();
-                    tracing::debug!(peer_node_id = %link.node, address = %link.address, error = text, "failed to connect");
-                    self.failed.fetch_add(1, Ordering::Relaxed);
-                    // Renewal starts before the previous connection expires, so keep using that connection for as long
-                    // as it works.
-                    if !last.as_ref().is_some_and(is_usable) {
-                        if let Some(last) = last.take() {
-                            retire(last);
-                        }
-                        self.state.send_replace(ConnectionState::Down(error.into()));
-                    }
-                }
-            }
-            // Add jitter so that nodes that lost the same peer don't all reconnect at the same time.
-            failures = failures.saturating_add(1);
-            await_while_draining(&mut draining, sleep(RECONNECT.jittered(failures))).await;
-        }
-    }
-
-    fn stats(&self) -> ConnectionStats {
-        ConnectionStats {
-            up: matches!(&*self.state.borrow(), ConnectionState::Up(_)),
-            established: self.established.load(Ordering::Relaxed),
-            failed: self.failed.load(Ordering::Relaxed),
-        }
-    }
-
-    fn close(&self) {
-        self.state.send_replace(ConnectionState::Down(Arc::new(LinkError::PeerGone)));
-    }
-}
-
-/// State and counters for one of a link's connections.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ConnectionStats {
-    pub up: bool,
-    /// Number of successful connection attempts.
-    pub established: u64,
-    /// Number of failed connection attempts.
-    pub failed: u64,
-}
-
-/// Marks the connection as down when dropped.
-struct CloseOnDrop<'a, T: Clone>(&'a ManagedConnection<T>);
-
-impl<T: Clone> Drop for CloseOnDrop<'_, T> {
-    fn drop(&mut self) {
-        self.0.close();
-    }
-}
-
-/// The reason a connection is no longer used for new calls.
-enum RetireReason {
-    /// The connection is about to expire, but can be used until its replacement is up.
-    Renew,
-    /// The connection no longer accepts new calls.
-    Drain,
-    /// The connection was closed, possibly with an error.
-    Ended(Option<LinkError>),
-}
-
-/// Awaits a future while continuing to drive the draining connections.
-async fn await_while_draining<T>(
-    draining: &mut FuturesUnordered<BoxFuture<'static, ()>>,
-    waited: impl Future<Output = T>,
-) -> T {
-    let mut waited = pin!(waited);
-    loop {
-        tokio::select! {
-            waited = &mut waited => return waited,
-            Some(()) = draining.next() => {}
-        }
-    }
-}
-
-/// Drives a retired connection until its last call completes or its certificates expire.
-fn drain(connection: ConnectionFuture) -> BoxFuture<'static, ()> {
-    AssertUnwindSafe(connection).catch_unwind().map(drop).boxed()
-}
-
 fn is_open(sender: &Sender) -> bool {
     !sender.is_closed()
 }
-
-/// A future that drives a connection and resolves to the error that closed it, if any.
-type ConnectionFuture = BoxFuture<'static, Option<LinkError>>;
-
-/// A newly established connection, along with the future that drives it and its certificate lifetime.
-struct NewConnection<T> {
-    up: T,
-    connection: ConnectionFuture,
-    lifetime: ConnectionLifetime,
-}
-
-type ConnectFuture<'a, T> = BoxFuture<'a, Result<NewConnection<T>, LinkError>>;
 
 /// Connects to the peer and opens a mux stream.
 async fn open_mux(link: &Link) -> Result<NewConnection<MuxClient>, LinkError> {
@@ -834,84 +596,6 @@ impl<'a> CountGuard<'a> {
 impl Drop for CountGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-/// This node's links to its peers. All connections are closed when this is dropped.
-#[derive(Debug)]
-pub struct Links {
-    trust: NodeTls,
-    /// Cluster ID to include in requests, or an empty string to omit it.
-    cluster: String,
-    keepalive_interval: Duration,
-    open: Mutex<OpenLinks>,
-}
-
-#[derive(Debug, Default)]
-struct OpenLinks {
-    links: HashMap<NodeId, OpenLink>,
-    tasks: JoinSet<()>,
-}
-
-/// A link and the background task that maintains its connections.
-#[derive(Debug)]
-struct OpenLink {
-    link: Arc<Link>,
-    task: AbortHandle,
-}
-
-impl Links {
-    pub fn new(trust: NodeTls, cluster: String) -> Self {
-        Self { trust, cluster, keepalive_interval: KEEPALIVE_INTERVAL, open: Mutex::default() }
-    }
-
-    /// Returns a separate set of links that send keepalive pings less often.
-    ///
-    /// They are not suitable for module calls, which treat a short silence as a sign that the peer is down.
-    pub fn with_slow_keepalive(&self, interval: Duration) -> Self {
-        Self {
-            keepalive_interval: interval.max(KEEPALIVE_INTERVAL),
-            ..Self::new(self.trust.clone(), self.cluster.clone())
-        }
-    }
-
-    /// Returns the link to a node. A new link is created if none exists yet or if the node's address has changed.
-    pub fn to(&self, node: &NodeId, address: SocketAddr) -> Arc<Link> {
-        let OpenLinks { links, tasks } = &mut *self.open.lock();
-        if let Some(OpenLink { link, .. }) = links.get(node)
-            && link.address == address
-        {
-            return Arc::clone(link);
-        }
-        let link = Link::new(node.clone(), address, self);
-        let task = tasks.spawn(Arc::clone(&link).keep_connected().boxed());
-        // If the address has changed, this drops the previous link, which closes its connections.
-        links.insert(node.clone(), OpenLink { link: Arc::clone(&link), task });
-        // Reap finished tasks so that the `JoinSet` doesn't grow without bound.
-        while tasks.try_join_next().is_some() {}
-        link
-    }
-
-    /// Returns all links, sorted by node ID.
-    pub fn all(&self) -> Vec<Arc<Link>> {
-        let mut links: Vec<_> = self.open.lock().links.values().map(|open| Arc::clone(&open.link)).collect();
-        links.sort_by(|a, b| a.node.cmp(&b.node));
-        links
-    }
-
-    /// Closes the links to all nodes for which the predicate returns `false`.
-    pub fn keep(&self, mut is_member: impl FnMut(&NodeId) -> bool) {
-        self.open.lock().links.retain(|node, _| is_member(node));
-    }
-}
-
-impl Drop for OpenLink {
-    /// Stops reconnecting and fails any calls that are waiting for a connection.
-    fn drop(&mut self) {
-        self.task.abort();
-        self.link.streams.close();
-        self.link.mux.close();
-        self.link.bulk.close();
     }
 }
 

@@ -18,16 +18,17 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 use bytes::{Buf as _, Bytes};
 use outpost_core::BoxError;
 use outpost_module::state::{
+    chunks::{SnapshotReader, SnapshotWriter},
     format::StateFormat,
-    snapshot::{Snapshot, SnapshotReader, SnapshotWriter},
+    snapshot::Snapshot,
     unknown_fields,
 };
 use outpost_proto::shard::{HashRange, Key};
 use prost::Message;
 use tokio::{task::coop::consume_budget, time::timeout};
 
-use crate::delivery::reminders::reminder::SavedReminder;
 use crate::{
+    delivery::reminders::reminder::SavedReminder,
     erased::BoxedEntity,
     error::EntityError,
     table::{EntityCells, EntityTable},

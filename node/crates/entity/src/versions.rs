@@ -46,7 +46,7 @@ type VersionReader<T> = Arc<dyn Fn(StateFormat, &[u8]) -> Result<T, StateError> 
 /// # Limitations of the schema check
 ///
 /// The cluster detects incompatible changes by comparing schemas that it infers from the state's `Deserialize`
-/// implementation. This also applies to [`SerdeState`](outpost_module::state::snapshot::SerdeState). The comparison does not cover:
+/// implementation. This also applies to [`SerdeState`](outpost_module::state::serde_state::SerdeState). The comparison does not cover:
 ///
 /// - Structs with `flatten`, enums with `tag` or `untagged`, and tuple elements after the first. Unknown fields inside
 ///   these types are not preserved, and a change is only detected if it appears in the state that a new node samples

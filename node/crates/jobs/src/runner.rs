@@ -1,9 +1,11 @@
-//! The state that a node's workers, attempts and background tasks share, and the notices that wake them.
+//! The state that a node's workers, attempts and background tasks share.
 
 mod backlog;
 pub(crate) mod claimed_attempt;
+mod hosts;
 mod housekeeping;
 mod method;
+mod notices;
 mod pacer;
 mod planner;
 pub mod queue_state;
@@ -13,12 +15,7 @@ pub mod tasks;
 mod transition;
 pub(crate) mod worker;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    mem,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, mem, sync::Arc};
 
 use indexmap::{IndexMap, IndexSet};
 use outpost_call::routing::{channel::Channel, table::ServiceTable};
@@ -27,17 +24,14 @@ use outpost_module::{Broadcast, Context, LocalProcess, broadcast::hub::Broadcast
 use outpost_placement::State;
 use outpost_proto::{
     delivery::JOBS_MODULE,
-    id::{Incarnation, ModuleName, NodeId},
+    id::{ModuleName, NodeId},
 };
 use outpost_store::{
     jobs::{claims::LimitGroup, row::NewJob},
     node_store::NodeStore,
 };
 use parking_lot::Mutex;
-use tokio::{
-    sync::{Notify, Semaphore, watch},
-    time::sleep,
-};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -46,47 +40,13 @@ use crate::{
     queue_options::QueueOptions,
     routes::MethodRoutes,
 };
+use notices::JobNotice;
 use queue_state::QueueState;
 
-/// Minimum interval between a node's notices, each of which makes the other nodes query the store.
-const NOTICE_INTERVAL: Duration = Duration::from_millis(10);
-/// The broadcast key of all notices.
-const NOTICE_KEY: &str = "jobs";
-/// Maximum number of revocations in a notice. Those of cancelled jobs are repeated by the next sweep.
-const MAX_REVOCATIONS: usize = 500;
 /// Number of followers that can read a long output at the same time.
 const CATCH_UP_TURNS: usize = 4;
 /// Maximum length of a job's ID, in bytes.
 const MAX_ID_LEN: usize = 256;
-
-/// Tells the other nodes that jobs have changed in the store.
-#[derive(Clone, PartialEq, prost::Message)]
-struct JobNotice {
-    #[prost(string, tag = "1")]
-    node: String,
-    /// The queues that may have jobs to claim.
-    #[prost(string, repeated, tag = "2")]
-    queues: Vec<String>,
-    #[prost(bool, tag = "3")]
-    has_cancellations: bool,
-    #[prost(message, repeated, tag = "4")]
-    revocations: Vec<Revocation>,
-}
-
-/// Says that the store has cancelled or replaced some attempts, for the sake of a node that cannot reach the store.
-#[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Revocation {
-    #[prost(sfixed64, tag = "1")]
-    pub(crate) claim: i64,
-    /// The only job of the claim that is affected, if any.
-    #[prost(string, optional, tag = "2")]
-    pub(crate) job: Option<String>,
-}
-
-impl prost::Name for JobNotice {
-    const NAME: &str = "Changed";
-    const PACKAGE: &str = "outpost.jobs";
-}
 
 /// The parts of a node that a [`JobRunner`] uses.
 pub struct RunnerParts {
@@ -275,57 +235,6 @@ impl JobRunner {
         self.queue(queue).stats.lock().counts.pending()
     }
 
-    /// Returns the nodes that host a queue's module, or `None` if it has not been placed.
-    ///
-    /// A cron job only runs on the shard that owns hash 0. There is always exactly one such shard, even after a split.
-    pub(crate) fn hosts(&self, queue: &QueueState) -> Option<BTreeSet<NodeId>> {
-        let state = self.states.borrow();
-        let mut shards: Vec<_> = state.shards.of(queue.module.as_str()).into_iter().map(|(shard, _)| shard).collect();
-        if shards.is_empty() {
-            shards.push(&queue.module);
-        } else if queue.is_cron() {
-            shards.truncate(1);
-        }
-        let mut hosts = None;
-        for assignment in shards.into_iter().filter_map(|shard| state.assignments.get(shard)) {
-            hosts.get_or_insert_with(BTreeSet::new).extend(assignment.hosts().into_iter().cloned());
-        }
-        hosts
-    }
-
-    /// Returns `true` if this node's worker is expected to act on a queue's wakes.
-    pub(crate) fn has_worker(&self, queue: &QueueState) -> bool {
-        if !queue.is_cron() {
-            return true;
-        }
-        queue.has_cron_handler.get().is_some() && self.hosts(queue).is_some_and(|hosts| hosts.contains(self.me()))
-    }
-
-    /// Returns `true` if the queue is not paused, and the other nodes would respect a claim of this process.
-    pub(crate) fn may_claim(&self, queue: &str) -> bool {
-        let is_paused = self.states.borrow().is_paused(queue);
-        !is_paused && self.live_processes().contains(&self.process.me)
-    }
-
-    /// Returns the members of the cluster whose leases have not run out.
-    pub(crate) fn live_processes(&self) -> BTreeSet<Incarnation> {
-        // Hold one channel's lock at a time, since another thread writes to both.
-        let mut processes: BTreeSet<_> = self.states.borrow().incarnations().collect();
-        let silent = self.process.silent.borrow();
-        processes.retain(|process| !silent.contains(process));
-        processes
-    }
-
-    /// Returns `true` if this is the first of the live nodes, which does what only one of them has to.
-    pub(crate) fn is_first_node(&self) -> bool {
-        self.live_processes().first() == Some(&self.process.me)
-    }
-
-    /// Returns `true` if this version can run the jobs of a method.
-    pub(crate) fn has_method(&self, method: &str) -> bool {
-        !self.channel.lacks_method(method) || self.routes.reply_fallback(method).is_some()
-    }
-
     /// Returns `true` if a job belongs to a deleted tenant (INV-24).
     ///
     /// For a job that one of the tenant's own entities has enqueued, the deletion of that entity decides.
@@ -336,93 +245,8 @@ impl JobRunner {
         (has_deleted_id || is_covered(&job.key)) && !is_covered(&job.sender_key)
     }
 
-    /// Tells all nodes that a queue may have jobs to claim.
-    pub fn announce(&self, queue: &str) {
-        self.wake(queue);
-        let mut unsent = self.unsent.lock();
-        if !unsent.queues.iter().any(|known| known == queue) {
-            unsent.queues.push(queue.to_owned());
-            self.on_unsent.notify_one();
-        }
-    }
-
-    /// Tells all nodes about a job that may have been enqueued.
-    pub fn announce_job(&self, job: &NewJob) {
-        if job.sequence.is_empty() {
-            self.announce(&job.queue);
-        } else {
-            self.announce_sequence(&job.sequence);
-        }
-        if job.deadline.is_some() {
-            self.sweep_now.notify_one();
-        }
-    }
-
-    /// Tells all nodes that jobs may have been cancelled or deleted.
-    pub fn announce_cancellation(&self) {
-        self.sweep_now.notify_one();
-        self.unsent.lock().has_cancellations = true;
-        self.on_unsent.notify_one();
-    }
-
-    pub(crate) fn announce_revocation(&self, revocation: Revocation) {
-        let mut unsent = self.unsent.lock();
-        if unsent.revocations.len() < MAX_REVOCATIONS && !unsent.revocations.contains(&revocation) {
-            unsent.revocations.push(revocation);
-            self.on_unsent.notify_one();
-        }
-    }
-
-    fn abort_revoked(&self, revocation: &Revocation) {
-        for ((id, claim), output) in &self.claims.lock().attempts {
-            if *claim == revocation.claim && revocation.job.as_ref().is_none_or(|job| job == id) {
-                output.aborted.cancel();
-            }
-        }
-    }
-
     /// Makes the node take part in running jobs from now on.
     pub(crate) fn activate(&self) {
         self.needed.cancel();
-    }
-
-    fn wake(&self, queue: &str) {
-        self.queue(queue).wake();
-        self.count_now.notify_one();
-    }
-
-    /// Broadcasts what has been announced. Never returns.
-    pub(crate) async fn send_notices(&self) {
-        loop {
-            self.on_unsent.notified().await;
-            let notice = JobNotice { node: self.me().to_string(), ..mem::take(&mut *self.unsent.lock()) };
-            // The notice is far below the size limit, so the error can be ignored.
-            let _ = self.notices.send(NOTICE_KEY, notice);
-            sleep(NOTICE_INTERVAL).await;
-        }
-    }
-
-    /// Acts on the notices of other nodes. Never returns.
-    pub(crate) async fn receive_notices(&self) {
-        let mut notices = self.notices.subscribe(NOTICE_KEY).await;
-        // The backlog scan finds whatever was announced before the subscription, or during a gap.
-        self.count_now.notify_one();
-        loop {
-            match notices.recv().await {
-                Ok(notice) if notice.node == self.me().as_str() => {}
-                Ok(notice) => {
-                    for queue in &notice.queues {
-                        self.wake(queue);
-                    }
-                    for revocation in &notice.revocations {
-                        self.abort_revoked(revocation);
-                    }
-                    if notice.has_cancellations {
-                        self.sweep_now.notify_one();
-                    }
-                }
-                Err(_gap) => self.count_now.notify_one(),
-            }
-        }
     }
 }

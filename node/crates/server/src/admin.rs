@@ -5,12 +5,15 @@
 //! validated locally against the same inputs that the leader's scheduler uses, and then committed with a
 //! compare-and-set so that concurrent changes are detected.
 
+mod audit;
+mod authorization;
 mod causes;
 mod entities;
 pub(crate) mod error;
 mod external;
 pub mod guard;
 mod jobs;
+mod moves;
 mod pauses;
 mod prefixes;
 mod render;
@@ -25,9 +28,8 @@ use outpost_call::link::external::ExternalModules;
 use outpost_cluster::{LeaseView, ProposeError, view};
 use outpost_core::config::parse_external_address;
 use outpost_placement::{
-    Assignment, AssignmentChange, Command, Document, Format, Hosting, HostingKind, KindName, ModuleDeclaration, Move,
-    MoveCause, Notice, OperatorRequest, OwnershipClaim, Pin, Proposal, Rejection, ReplicaCount, Spec, State,
-    StateClass, document, scheduler,
+    Assignment, AssignmentChange, Command, Document, Format, HostingKind, KindName, ModuleDeclaration, Move, Notice,
+    OwnershipClaim, Pin, Rejection, ReplicaCount, Spec, State, StateClass, document, scheduler,
 };
 use outpost_proto::{
     admin::v1::{
@@ -45,7 +47,7 @@ use outpost_proto::{
     id::{Incarnation, ModuleName, NodeId, Timestamp},
     shard::abbreviate,
 };
-use outpost_security::{Operator, OperatorDenial};
+use outpost_security::Operator;
 use tokio::time::sleep;
 use tonic::{Request, Response, Status};
 
@@ -53,15 +55,16 @@ use crate::{
     reports,
     view::{ClusterHandle, NodeInfo},
 };
+use audit::with_reason;
+use authorization::{operator, unrestricted_operator};
 use entities::{RecentImports, with_store_timeout};
 use error::{AbortError, AdminError, MoveError};
+use moves::MoveStep;
 
 /// Minimum interval between two updates on a `Watch` stream.
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of known names to list in a "not found" error.
 const MAX_SUGGESTIONS: usize = 20;
-/// Maximum length in bytes of an audit entry's author and reason, both of which are replicated to every node.
-const MAX_TEXT: usize = 1024;
 
 pub fn server(
     node_info: Arc<NodeInfo>,
@@ -85,18 +88,6 @@ struct AdminService {
     view: ClusterHandle,
     externals: Arc<ExternalModules>,
     imports: RecentImports,
-}
-
-/// The action needed to fulfill a move request.
-enum MoveStep {
-    /// The module is already on the target node.
-    Stay,
-    /// The module is already moving to the target node, so the caller should follow that move.
-    Follow { move_id: u64 },
-    /// The move must be started by proposing this command.
-    Propose(Box<Command>),
-    /// The module is replicated and must be made exclusive. `expect` is the expected version of its assignment.
-    MakeExclusive { expect: u64 },
 }
 
 type ResponseStream<T> = stream::BoxStream<'static, Result<T, Status>>;
@@ -128,64 +119,6 @@ impl AdminService {
         f(&view::scheduling_info(state, spec, &members, &lease_view, &self.view.versions, self.now(), self.view.limits))
     }
 
-    /// Proposes a command and returns its log index.
-    ///
-    /// `author` is the author name supplied by the client. It is only used if the operator has no authenticated name.
-    async fn propose(&self, operator: &Operator, author: String, command: Command) -> Result<u64, AdminError> {
-        let (kind, text) = audit_entry(&command);
-        self.record(operator, kind, text, Proposal::new(self.now(), author, command)).await
-    }
-
-    /// Proposes a command and builds the `Changed` response for it.
-    async fn execute(
-        &self,
-        operator: &Operator,
-        author: String,
-        command: Command,
-    ) -> Result<Response<Changed>, Status> {
-        Ok(self.changed(self.propose(operator, author, command).await?))
-    }
-
-    /// Submits a proposal on behalf of an operator, along with an audit log entry of the given `kind` and `text`.
-    async fn record(
-        &self,
-        operator: &Operator,
-        kind: &str,
-        text: String,
-        proposal: Proposal,
-    ) -> Result<u64, AdminError> {
-        let author = match &operator.name {
-            Some(name) => name.clone(),
-            None if proposal.author.is_empty() => format!("operator at {}", self.view.me),
-            None => proposal.author.clone(),
-        };
-        let operator_request = OperatorRequest {
-            id: rand::random(),
-            node: self.view.me.to_string(),
-            from: operator.from.clone(),
-            kind: kind.to_owned(),
-            text,
-        };
-        for (what, text) in [("author", &author), ("reason", &operator_request.text)] {
-            if text.len() > MAX_TEXT {
-                return Err(AdminError::TooLong { what, bytes: text.len() });
-            }
-        }
-        Ok(self.view.log.propose(Proposal { operator_request: Some(operator_request), author, ..proposal }).await??)
-    }
-
-    /// Records an operator request as a notice in both the cluster log and the audit log.
-    async fn announce(&self, operator: &Operator, author: String, notice: Notice) -> Result<u64, AdminError> {
-        let Notice { kind, text, .. } = notice.clone();
-        self.record(
-            operator,
-            &kind,
-            text,
-            Proposal { author, ..Proposal::from_notice(self.now(), &self.view.me, notice) },
-        )
-        .await
-    }
-
     fn module<'a>(&self, state: &'a State, name: &str) -> Result<(ModuleName, &'a ModuleDeclaration), AdminError> {
         if let Some(shard) = ModuleName::parse_shard(name).ok().filter(|name| state.shards.has(name)) {
             return Err(AdminError::NotForShard(shard));
@@ -196,13 +129,6 @@ impl AdminService {
             let known = declared.keys().take(MAX_SUGGESTIONS).map(ToString::to_string).collect();
             AdminError::ModuleNotFound { name: name.to_owned(), known }
         })
-    }
-
-    /// Looks up a module and checks that the operator is allowed to change it.
-    fn module_for(&self, operator: &Operator, state: &State, name: &str) -> Result<ModuleName, AdminError> {
-        let (module, _) = self.module(state, name)?;
-        operator.may_change(&module)?;
-        Ok(module)
     }
 
     /// Looks up a module or, if `name` has the form `module/shard`, one of its shards.
@@ -220,80 +146,6 @@ impl AdminService {
             };
             AdminError::ShardNotFound { name: name.to_owned(), known }
         })
-    }
-
-    /// Checks that a module or shard can be placed on `node`, and returns the node's current incarnation.
-    fn target(
-        &self,
-        state: &State,
-        module: &ModuleName,
-        node: &NodeId,
-        discard_state: bool,
-    ) -> Result<Incarnation, MoveError> {
-        if state.class(module) == StateClass::Fixed && !discard_state {
-            return Err(MoveError::StateNotTransferable);
-        }
-        let (_, spec) = state.spec();
-        if let Some(pin) =
-            state.declaration(module).and_then(|declared| spec.effective(module, declared, self.now()).pin)
-        {
-            return Err(MoveError::Pinned { module: module.clone(), node: pin.node, reason: pin.reason });
-        }
-        match self.obstacle(state, spec, module, node) {
-            Some(reason) => Err(MoveError::Ineligible { reason }),
-            None => state.incarnation(node).ok_or(MoveError::TargetLeft),
-        }
-    }
-
-    /// Determines how to move a non-external module to `node`.
-    fn plan_move(
-        &self,
-        state: &State,
-        module: &ModuleName,
-        node: &NodeId,
-        request: &MoveRequest,
-    ) -> Result<MoveStep, MoveError> {
-        if state.shards.is_split(module.as_str()) {
-            if request.check_index.is_some() {
-                return Err(MoveError::CheckIndexOnShardedModule);
-            }
-            let to = self.target(state, module, node, request.discard_state)?;
-            let moves = shards::move_all(state, module, &to, &request.reason)?;
-            return Ok(if moves.is_empty() { MoveStep::Stay } else { MoveStep::Propose(Command::Batch(moves).into()) });
-        }
-        let assignment = state.assignments.get(module).ok_or(MoveError::NotPlaced)?;
-        let owner = match &assignment.hosting {
-            Hosting::Exclusive { owner, .. } => owner,
-            Hosting::Replicated { .. } => {
-                return Ok(MoveStep::MakeExclusive { expect: request.check_index.unwrap_or(assignment.version) });
-            }
-            Hosting::Pool { .. } => return Err(MoveError::Pool),
-            Hosting::External { .. } => return Err(MoveError::Returning),
-        };
-        if let Some(moving) = assignment.movement() {
-            // Treat a repeated request (after a lost response or a timeout) as a request to follow the existing move.
-            if moving.to.node == *node && moving.is_chosen() {
-                return Ok(MoveStep::Follow { move_id: moving.id });
-            }
-            return Err(MoveError::AlreadyMoving(moving.to.node.clone()));
-        }
-        if owner.node == *node {
-            return Ok(MoveStep::Stay);
-        }
-        if !assignment.is_settled() {
-            return Err(MoveError::NotServing(owner.node.clone()));
-        }
-        let to = self.target(state, module, node, request.discard_state)?;
-        let change = AssignmentChange::StartMove { to, cause: MoveCause::Operator };
-        let reason = request.reason.clone();
-        let command = Command::Assignment { module: module.clone(), expect: assignment.version, change, reason };
-        Ok(MoveStep::Propose(command.into()))
-    }
-
-    /// Returns the scheduler's reason why `node` is ineligible to host `module`, or `None` if it is eligible.
-    fn obstacle(&self, state: &State, spec: &Spec, module: &ModuleName, node: &NodeId) -> Option<String> {
-        let explained = self.with_scheduling_info(state, spec, |info| scheduler::explain(info, module))?;
-        explained.nodes.into_iter().find(|verdict| verdict.node == *node && !verdict.eligible).map(|it| it.reason)
     }
 
     fn node(&self, state: &State, name: &str) -> Result<NodeId, AdminError> {
@@ -351,30 +203,6 @@ impl AdminService {
         Ok(Response::new(Changed { index, placement: version + 1, changed: true }))
     }
 
-    /// Waits for a move to finish after a request to abort it has been committed at log index `index`.
-    ///
-    /// Committing the abort does not guarantee that it takes effect: once the target is ready, only the source knows
-    /// whether it has already released the module.
-    async fn wait_for_abort(&self, module: &ModuleName, move_id: u64, index: u64) -> Result<(), AdminError> {
-        let mut states = self.view.log.state();
-        let over = states.wait_for(|state| {
-            let movement = state.assignments.get(module).and_then(Assignment::movement);
-            state.index >= index && movement.is_none_or(|movement| movement.id != move_id)
-        });
-        let state = over.await.map_err(|_| ended())?;
-        // The move is over. Its outcome is the first later event that is neither a notice nor an intermediate step.
-        let mut since =
-            state.events.iter().filter(|event| event.index > move_id && event.module.as_ref() == Some(module));
-        let end = since
-            .find(|event| !event.is_notice() && !["move-prepared", "move-aborting"].contains(&event.kind.as_str()));
-        let problem = match end {
-            Some(event) if event.kind == "move-aborted" => return Ok(()),
-            Some(event) => AbortError::TooLate { event: event.text.clone() },
-            None => AbortError::AlreadyFinished,
-        };
-        Err(AdminError::CannotAbort { module: module.clone(), problem })
-    }
-
     fn changed(&self, index: u64) -> Response<Changed> {
         Response::new(Changed { index, placement: self.state().spec().0, changed: true })
     }
@@ -386,73 +214,6 @@ impl AdminService {
 
 fn ended() -> AdminError {
     ProposeError::Stopped.into()
-}
-
-/// Returns the operator that [`guard`] authenticated for this request.
-fn operator<T>(request: &Request<T>) -> Result<Operator, AdminError> {
-    let known = request.extensions().get::<Operator>().cloned();
-    known.ok_or_else(|| AdminError::Forbidden(OperatorDenial::Unknown(String::new())))
-}
-
-/// Returns the authenticated operator, or an error if their access is restricted to specific modules.
-fn unrestricted_operator<T>(request: &Request<T>) -> Result<Operator, AdminError> {
-    let operator = operator(request)?;
-    operator.may_change_all()?;
-    Ok(operator)
-}
-
-/// Appends the operator's reason to `text`, unless the reason is empty.
-fn with_reason(text: String, reason: &str) -> String {
-    if reason.is_empty() { text } else { format!("{text}: {reason}") }
-}
-
-/// Returns the kind and description under which a command is recorded in the audit log.
-fn audit_entry(command: &Command) -> (&'static str, String) {
-    match command {
-        Command::SetSpec { expect, reason, .. } => {
-            ("placement", with_reason(format!("placement version {}", expect + 1), reason))
-        }
-        Command::Assignment { module, change: AssignmentChange::StartMove { to, .. }, reason, .. } => {
-            ("move", with_reason(format!("{module} to {}", to.node), reason))
-        }
-        Command::Assignment { module, change: AssignmentChange::Recall(_), reason, .. } => {
-            ("move", with_reason(format!("{module} back into the cluster"), reason))
-        }
-        Command::Assignment { module, reason, .. } => {
-            ("abort-move", with_reason(format!("abort move of {module}"), reason))
-        }
-        Command::Split(split) => ("split", format!("{} into {} shards", split.module, split.count)),
-        Command::Batch(moves) => (
-            "move",
-            format!("{} shards, including {}", moves.len(), moves.first().map(audit_entry).unwrap_or_default().1),
-        ),
-        Command::Drain { node, reason, .. } => ("drain", with_reason(node.to_string(), reason)),
-        Command::Cordon { node, cordoned } => (if *cordoned { "cordon" } else { "uncordon" }, node.to_string()),
-        Command::Adopt { module, from } => ("adopt", format!("{module} from cluster {from}")),
-        Command::AdoptStore => ("adopt", "the store".to_owned()),
-        Command::PauseMethod { method, reason, .. } => {
-            ("deliveries-paused", with_reason(method.trim_start_matches('/').to_owned(), reason))
-        }
-        Command::ResumeMethod { method, reason, .. } => {
-            ("deliveries-resumed", with_reason(method.trim_start_matches('/').to_owned(), reason))
-        }
-        Command::RemoveNode(node) => ("remove-node", node.to_string()),
-        // These commands are never issued by operators.
-        Command::CreateCluster { .. }
-        | Command::Register(_)
-        | Command::PassStateCheck(_)
-        | Command::Leave(_)
-        | Command::Expire(_)
-        | Command::ChangeStore { .. }
-        | Command::RecoverStore { .. }
-        | Command::AbandonStore { .. }
-        | Command::FollowStore { .. }
-        | Command::RepeatSplit { .. }
-        | Command::ReportStoreLoss { .. }
-        | Command::Suspect(_)
-        | Command::Refute(_)
-        | Command::Notice(_) => ("other", String::new()),
-    }
 }
 
 fn parse(document: Option<proto::Document>) -> Result<Document, AdminError> {

@@ -22,8 +22,9 @@ use outpost_store::{
 use tokio::time::{Instant, sleep};
 
 use super::{
-    JobRunner, Revocation,
+    JobRunner,
     claimed_attempt::{record_interruption, save},
+    notices::Revocation,
     transition::Transition,
 };
 

@@ -23,7 +23,7 @@ use outpost_cluster::{LeaderContact, Log, Members};
 use outpost_core::{BoxError, machine::clock, util::Backoff};
 use outpost_module::{
     StateFactory,
-    state::snapshot::SnapshotReader,
+    state::chunks::SnapshotReader,
     supervision::{Problem, Supervisor},
 };
 use outpost_placement::{Command, Hosting, Override, State};

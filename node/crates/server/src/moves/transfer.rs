@@ -30,7 +30,10 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use indexmap::IndexMap;
 use outpost_core::BoxError;
-use outpost_module::state::snapshot::{DynSnapshot, ErasedState, SnapshotReader, SnapshotWriter};
+use outpost_module::state::{
+    chunks::{SnapshotReader, SnapshotWriter},
+    snapshot::{DynSnapshot, ErasedState},
+};
 use outpost_placement::moves::{InstanceId, MoveEvent, Release};
 use outpost_proto::{
     cluster::v1::{

@@ -1,0 +1,131 @@
+//! Tells the other nodes that jobs have changed in the store, and acts on their notices.
+
+use std::{mem, time::Duration};
+
+use outpost_store::jobs::row::NewJob;
+use tokio::time::sleep;
+
+use super::JobRunner;
+
+/// Minimum interval between a node's notices, each of which makes the other nodes query the store.
+const NOTICE_INTERVAL: Duration = Duration::from_millis(10);
+/// The broadcast key of all notices.
+const NOTICE_KEY: &str = "jobs";
+/// Maximum number of revocations in a notice. Those of cancelled jobs are repeated by the next sweep.
+const MAX_REVOCATIONS: usize = 500;
+
+/// Tells the other nodes that jobs have changed in the store.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct JobNotice {
+    #[prost(string, tag = "1")]
+    node: String,
+    /// The queues that may have jobs to claim.
+    #[prost(string, repeated, tag = "2")]
+    queues: Vec<String>,
+    #[prost(bool, tag = "3")]
+    has_cancellations: bool,
+    #[prost(message, repeated, tag = "4")]
+    revocations: Vec<Revocation>,
+}
+
+/// Says that the store has cancelled or replaced some attempts, for the sake of a node that cannot reach the store.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Revocation {
+    #[prost(sfixed64, tag = "1")]
+    pub(crate) claim: i64,
+    /// The only job of the claim that is affected, if any.
+    #[prost(string, optional, tag = "2")]
+    pub(crate) job: Option<String>,
+}
+
+impl prost::Name for JobNotice {
+    const NAME: &str = "Changed";
+    const PACKAGE: &str = "outpost.jobs";
+}
+
+impl JobRunner {
+    /// Tells all nodes that a queue may have jobs to claim.
+    pub fn announce(&self, queue: &str) {
+        self.wake(queue);
+        let mut unsent = self.unsent.lock();
+        if !unsent.queues.iter().any(|known| known == queue) {
+            unsent.queues.push(queue.to_owned());
+            self.on_unsent.notify_one();
+        }
+    }
+
+    /// Tells all nodes about a job that may have been enqueued.
+    pub fn announce_job(&self, job: &NewJob) {
+        if job.sequence.is_empty() {
+            self.announce(&job.queue);
+        } else {
+            self.announce_sequence(&job.sequence);
+        }
+        if job.deadline.is_some() {
+            self.sweep_now.notify_one();
+        }
+    }
+
+    /// Tells all nodes that jobs may have been cancelled or deleted.
+    pub fn announce_cancellation(&self) {
+        self.sweep_now.notify_one();
+        self.unsent.lock().has_cancellations = true;
+        self.on_unsent.notify_one();
+    }
+
+    pub(crate) fn announce_revocation(&self, revocation: Revocation) {
+        let mut unsent = self.unsent.lock();
+        if unsent.revocations.len() < MAX_REVOCATIONS && !unsent.revocations.contains(&revocation) {
+            unsent.revocations.push(revocation);
+            self.on_unsent.notify_one();
+        }
+    }
+
+    fn abort_revoked(&self, revocation: &Revocation) {
+        for ((id, claim), output) in &self.claims.lock().attempts {
+            if *claim == revocation.claim && revocation.job.as_ref().is_none_or(|job| job == id) {
+                output.aborted.cancel();
+            }
+        }
+    }
+
+    fn wake(&self, queue: &str) {
+        self.queue(queue).wake();
+        self.count_now.notify_one();
+    }
+
+    /// Broadcasts what has been announced. Never returns.
+    pub(crate) async fn send_notices(&self) {
+        loop {
+            self.on_unsent.notified().await;
+            let notice = JobNotice { node: self.me().to_string(), ..mem::take(&mut *self.unsent.lock()) };
+            // The notice is far below the size limit, so the error can be ignored.
+            let _ = self.notices.send(NOTICE_KEY, notice);
+            sleep(NOTICE_INTERVAL).await;
+        }
+    }
+
+    /// Acts on the notices of other nodes. Never returns.
+    pub(crate) async fn receive_notices(&self) {
+        let mut notices = self.notices.subscribe(NOTICE_KEY).await;
+        // The backlog scan finds whatever was announced before the subscription, or during a gap.
+        self.count_now.notify_one();
+        loop {
+            match notices.recv().await {
+                Ok(notice) if notice.node == self.me().as_str() => {}
+                Ok(notice) => {
+                    for queue in &notice.queues {
+                        self.wake(queue);
+                    }
+                    for revocation in &notice.revocations {
+                        self.abort_revoked(revocation);
+                    }
+                    if notice.has_cancellations {
+                        self.sweep_now.notify_one();
+                    }
+                }
+                Err(_gap) => self.count_now.notify_one(),
+            }
+        }
+    }
+}
