@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use outpost_identity::secret::ClusterSecret;
+use outpost_credentials::secret::ClusterSecret;
 use outpost_proto::admin::v1::{
     Cluster, DeliveriesRequest, DescribeRequest, RunJobRequest, ScaleRequest, SplitRequest,
 };

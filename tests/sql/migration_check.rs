@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use outpost::sql::Migrations;
-use outpost_database::migrate::{MigrationEvent, MigrationRun, MigrationSet, find_broken, releases::CheckedQuery};
+use outpost_migrate::{MigrationEvent, MigrationRun, MigrationSet, find_broken, releases::CheckedQuery};
 use outpost_testkit::TestCluster;
 use outpost_tests::{cluster::nodes, postgres::Postgres};
 use serde_json::json;

@@ -12,19 +12,21 @@ use std::{
 use futures_util::FutureExt as _;
 use indexmap::IndexMap;
 use outpost_call::{
-    call::table::ServiceTable,
     context::marks::{self, PollSite},
+    executor::Standby,
     host::lag::SchedulerLag,
-    supervision::{Incident, LeaseWatch, Problem, RejectionWatch, SAMPLE_INTERVAL, Stall, StallDetector, Supervisor},
+    routing::table::ServiceTable,
 };
 use outpost_cluster::{LeaderContact, Leadership, Membership, is_failing};
 use outpost_core::{
     config::SupervisionSettings,
-    executor::Standby,
     health::{LeaseHealth, ModuleHealth, Symptom},
     machine::{LeaseExpiry, Threads},
 };
-use outpost_module::{ACTIVATION, FACTORY};
+use outpost_module::{
+    ACTIVATION, FACTORY,
+    supervision::{Incident, LeaseWatch, Problem, RejectionWatch, SAMPLE_INTERVAL, Stall, StallDetector, Supervisor},
+};
 use outpost_placement::{Notice, Proposal};
 use outpost_proto::{id::ModuleName, text::names};
 use outpost_server::{ClusterHandle, NodeInfo, NodePhase};
@@ -174,7 +176,7 @@ impl Monitor {
     fn avoid_durable_modules(&self, module_health: &mut BTreeMap<ModuleName, ModuleHealth>) {
         let Some(store) = &self.store else { return };
         let Some(error) = store.condition().borrow().outage.clone() else { return };
-        for module in self.info.modules.iter().filter(|module| module.catalog.is_some()) {
+        for module in self.info.modules.iter().filter(|module| module.uses_store) {
             let health = module_health.entry(module.supervisor.module().clone()).or_default();
             health.avoid = Some("the node cannot reach the store".to_owned());
             let text = store.database.describe_outage(&error);

@@ -11,8 +11,8 @@ use std::{
 
 use futures_util::FutureExt as _;
 use outpost_call::{
-    auth::callers::CallPolicy, broadcast::hub::BroadcastHub, call::table::ServiceTable, host::local::TonicService,
-    observe::app_metrics::Metrics,
+    auth::callers::CallPolicy, executor::Standby, host::local::TonicService, observe::app_metrics::Metrics,
+    routing::table::ServiceTable,
 };
 use outpost_cluster::{
     Log,
@@ -20,16 +20,15 @@ use outpost_cluster::{
 };
 use outpost_core::{
     config::{Configuration, ModuleValues, Settings},
-    executor::Standby,
     machine::{ClusterClock, Runtimes, TcpListener},
 };
+use outpost_jobs::{
+    cron::JobScheduler,
+    delivery::engine::DeliveryPolicy,
+    runner::{JobRunner, RunnerParts, tasks},
+};
 use outpost_module::{
-    Limits, LocalProcess, Resources, StartError, build_resources,
-    delivery::attempt::DeliveryPolicy,
-    jobs::{
-        self,
-        runner::{JobRunner, RunnerParts},
-    },
+    Limits, LocalProcess, Resources, StartError, broadcast::hub::BroadcastHub, build_resources, cron::CronScheduler,
 };
 use outpost_placement::Notice;
 use outpost_proto::id::ModuleName;
@@ -38,7 +37,7 @@ use outpost_server::{
     ClusterHandle, Frontend, IngressServer, Intake, NodeInfo, NodePhase, SocketTracker, Telemetry,
     admin::{self as admin_api, guard},
     health, metrics,
-    migration::{DriverCommand, DriverDeps, LocalityPreference, ModuleDriver, ModuleRuntime, StateCheck},
+    moves::{DriverCommand, DriverDeps, LocalityPreference, ModuleDriver, ModuleRuntime, StateCheck},
 };
 use outpost_store::placement_log::LogTables;
 use tokio::{
@@ -117,6 +116,7 @@ pub(super) async fn wire(
     let traces = export.map(|export| startup.export_traces(export, &cluster));
 
     startup.serve_store(&cluster);
+    startup.modules.entities.share(&app.modules, workload.runnables.values(), &startup.topics);
     let jobs = startup.run_jobs(&cluster, &workload.runnables);
     #[cfg(feature = "axum")]
     let live = startup.serve_live_pages(&workload.runnables);
@@ -374,7 +374,7 @@ impl<'a> Startup<'a> {
             cluster: cluster_name(self.app, self.settings),
             settings: self.settings,
             declaration: self.modules.declaration.clone(),
-            models: self.modules.models.clone(),
+            entities: self.modules.entities.clone(),
             log,
             is_only_process: self.storage.name_lock.is_some(),
             database: self.storage.store.as_ref().map(|store| Arc::clone(&store.database)),
@@ -434,9 +434,10 @@ impl<'a> Startup<'a> {
         });
         for module in runnables.values() {
             module.shared.insert(Arc::clone(&runner));
+            module.shared.insert(Arc::new(Box::new(JobScheduler) as Box<dyn CronScheduler>));
         }
         modules.info.jobs.get_or_init(|| Arc::clone(&runner));
-        self.tasks.spawn_on(jobs::run(Arc::clone(&runner)).boxed(), self.runtimes.workers.handle());
+        self.tasks.spawn_on(tasks::run(Arc::clone(&runner)).boxed(), self.runtimes.workers.handle());
         runner
     }
 

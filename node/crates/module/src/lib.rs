@@ -1,4 +1,4 @@
-//! The runtime of a module instance: its factory, context, tasks, resources and state.
+//! The runtime of a module instance: its factory, context, tasks, resources and state, its broadcasts and its supervision.
 //!
 //! ```text
 //! factory parameters ─▶ requirements, known before any module code runs
@@ -18,22 +18,19 @@
 
 pub(crate) mod error;
 
-mod broadcast;
+pub mod broadcast;
 mod budget;
 pub mod builder_call;
 pub mod canonical;
 mod context;
+pub mod cron;
 pub mod data;
-pub mod delivery;
 mod direct_access;
 pub mod factory;
 pub mod fence;
-pub mod jobs;
-pub mod messages;
 mod periodic;
 mod program_error;
 mod provider;
-pub mod queue_options;
 mod resource;
 pub mod service;
 mod sharding;
@@ -42,9 +39,10 @@ mod start;
 pub mod state;
 pub mod state_class;
 pub mod state_factory;
+pub mod supervision;
 mod tasks;
 
-pub use broadcast::{Broadcast, Subscription};
+pub use broadcast::parameter::{Broadcast, CommitHooks, Subscription};
 pub use budget::Budget;
 pub(crate) use context::callable;
 pub use context::{Config, Context, ContextParts, LocalProcess, Ownership};
@@ -56,7 +54,6 @@ pub use factory::{
 };
 pub use program_error::ProgramError;
 pub use provider::{Arguments, NodeFactoryInputs, NodeFunction, build_resources};
-pub use queue_options::{JobLimits, Rate};
 pub use resource::{Resource, Resources};
 pub use sharding::Shards;
 pub use shared::SharedValues;

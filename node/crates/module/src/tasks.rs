@@ -30,7 +30,6 @@ use outpost_call::{
         gate::{Gate, GateGuard},
         inbox::{CommandError, CommandResult},
     },
-    supervision::{Incident, Problem, Supervisor, TaskState},
 };
 use outpost_core::util::Opaque;
 use outpost_proto::id::ModuleName;
@@ -44,6 +43,8 @@ use tokio_util::{
     sync::{CancellationToken, DropGuard, WaitForCancellationFuture},
     task::TaskTracker,
 };
+
+use crate::supervision::{Incident, Problem, Supervisor, TaskState};
 
 /// Determines whether a supervised task is restarted after it exits.
 ///
@@ -165,7 +166,7 @@ impl Tasks {
     }
 
     /// Returns the call context for work that the module initiates itself.
-    pub(crate) fn own_context(&self) -> CallContext {
+    pub fn own_context(&self) -> CallContext {
         CallContext::default().within(CallPath::of(self.0.supervisor.module().as_str()))
     }
 

@@ -9,14 +9,11 @@ use std::{
     },
 };
 
-use outpost_call::{
-    call::module::ModuleInfo,
-    host::entity_admin::StoreAdmin,
-    supervision::{Problem, Supervisor},
-};
+use outpost_call::{host::entity_admin::StoreAdmin, routing::module::ModuleInfo};
 use outpost_cluster::{InstanceReport, InstanceStage, Log, Members, NotReadyReason};
 use outpost_core::machine::clock;
-use outpost_module::jobs::runner::JobRunner;
+use outpost_jobs::runner::JobRunner;
+use outpost_module::supervision::{Problem, Supervisor};
 use outpost_placement::{CompatChecker, MoveLimits};
 use outpost_proto::{
     admin::v1::{self as admin, DescribeResponse},
@@ -62,7 +59,9 @@ pub struct ModuleEntry {
     pub calls: Vec<String>,
     /// Subscribers to the module's events.
     pub subscribers: Vec<admin::Subscriber>,
-    /// Access to the module's rows, if they are kept in this node's store.
+    /// Whether the module has entities or jobs in this node's store.
+    pub uses_store: bool,
+    /// Access to the module's entities and their deliveries, if they are kept in this node's store.
     pub catalog: Option<Arc<dyn StoreAdmin>>,
 }
 

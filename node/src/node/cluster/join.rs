@@ -15,9 +15,9 @@ use std::{
 
 use futures_util::FutureExt as _;
 use outpost_call::{
-    broadcast::{feed, hub::BroadcastHub},
-    call::{slot::Slot, table::ServiceTable},
+    executor::Standby,
     host::local::{GrpcService, TonicService},
+    routing::{slot::Slot, table::ServiceTable},
 };
 use outpost_cluster::{
     GossipOptions, Log, Member, Membership,
@@ -27,11 +27,13 @@ use outpost_cluster::{
 };
 use outpost_core::{
     config::Settings,
-    executor::Standby,
     machine::{Runtimes, TcpListener, disk, hardware, watchdog},
 };
-use outpost_entity::ProgramModels;
-use outpost_module::{StartError, service::definition::ServiceDefinition};
+use outpost_module::{
+    StartError,
+    broadcast::{feed, hub::BroadcastHub},
+    service::definition::ServiceDefinition,
+};
 use outpost_placement::{Interface, ModuleDeclaration, MoveLimits, Node as Record, Registration};
 use outpost_proto::{
     cluster::v1::handoff_server::HandoffServer,
@@ -41,7 +43,7 @@ use outpost_proto::{
 use outpost_security::Acceptor;
 use outpost_server::{
     ClusterHandle, Frontend, IngressServer, Intake, NodeInfo,
-    migration::{HandoffService, MoveOffers},
+    moves::{HandoffService, MoveOffers},
     pool_service, reports,
 };
 use outpost_store::database::StoreDatabase;
@@ -54,7 +56,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::server::NamedService;
 
 use super::{Admission, Cluster, late_registration, registrar::Registrar};
-use crate::node::credentials::NodeCredentials;
+use crate::node::{credentials::NodeCredentials, entities::ProgramEntities};
 
 /// Interval at which a node checks whether an earlier process with its name has stopped.
 const NAMESAKE_INTERVAL: Duration = Duration::from_millis(250);
@@ -77,7 +79,7 @@ pub(crate) struct Joiner<'a> {
     pub(crate) cluster: &'a str,
     pub(crate) settings: &'a Settings,
     pub(crate) declaration: ProgramDeclaration,
-    pub(crate) models: ProgramModels,
+    pub(crate) entities: ProgramEntities,
     pub(crate) log: Log,
     /// Whether this process holds a lock on the node's name.
     pub(crate) is_only_process: bool,
@@ -379,7 +381,7 @@ impl Joiner<'_> {
             registration,
             interfaces: self.declaration.interfaces.clone(),
             rust_services: self.declaration.rust_services.clone(),
-            models: self.models.clone(),
+            entities: self.entities.clone(),
             versions: Arc::clone(&view.versions),
             database: self.database.clone(),
             workers: self.runtimes.workers.clone(),

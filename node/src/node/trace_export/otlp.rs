@@ -73,7 +73,7 @@ impl OtelEnv<'_> {
     fn tls(self) -> Result<ClientTlsConfig, ExportError> {
         // tonic cannot be given a provider. It uses the process-wide default if there is one, and ring otherwise.
         if cfg!(feature = "aws-lc") {
-            outpost_identity::crypto::install_default();
+            outpost_credentials::crypto::install_default();
         }
         // opentelemetry-otlp 0.33.1 trusts no root certificates over gRPC, even with its `tls-roots` feature, and
         // ignores `OTEL_EXPORTER_OTLP_CERTIFICATE`.

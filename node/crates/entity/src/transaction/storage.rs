@@ -15,21 +15,13 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost_call::{
-    context::{CallContext, error::CallError, panics::panic_text, pending_commit::PendingCommit},
-    supervision::Problem,
-};
+use outpost_call::context::{CallContext, error::CallError, panics::panic_text, pending_commit::PendingCommit};
 use outpost_core::{
     BoxError,
     machine::probes::{self, SafetyRule},
 };
-use outpost_module::{
-    Context,
-    delivery::routes::MethodRoutes,
-    fence::FenceError,
-    jobs::{cancellation, runner::JobRunner},
-    state::format::StateFormat,
-};
+use outpost_jobs::{call::Call, cancellation, new_job, routes::MethodRoutes, runner::JobRunner};
+use outpost_module::{Context, fence::FenceError, state::format::StateFormat, supervision::Problem};
 use outpost_proto::shard::Key;
 use outpost_store::{
     batch::{CallDigest, EntityChange, Row, SkipReason, StoredResponse},
@@ -48,13 +40,11 @@ use super::{
     sizes::SizeTracker,
     store_health::{StoreHealth, StoreOperation},
 };
-use crate::delivery::{
-    call::Call,
-    events::{Dispatcher, StagedEntries},
-    new_job,
-    reminders::reminder::{SavedReminders, earliest_needed},
-};
 use crate::{
+    delivery::{
+        events::{Dispatcher, StagedEntries},
+        reminders::reminder::{SavedReminders, earliest_needed},
+    },
     erased::{BoxedEntity, StateCodec},
     error::{EntityError, IndexError, StoreRequestError},
     metadata::{EntityMetadata, IndexedValue},

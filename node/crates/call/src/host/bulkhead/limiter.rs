@@ -18,7 +18,7 @@ use crate::{
     context::error::BudgetLimit,
     host::{
         fair_queue::{FairQueue, QueueClaim, Share},
-        queue::QueueLimits,
+        queue_limits::QueueLimits,
     },
 };
 
@@ -42,7 +42,7 @@ impl Limiter {
     }
 
     /// Returns the concurrency and queue limits that the limiter was created with.
-    pub(crate) fn limits(&self) -> (usize, QueueLimits) {
+    pub fn limits(&self) -> (usize, QueueLimits) {
         (self.concurrency, self.limits)
     }
 

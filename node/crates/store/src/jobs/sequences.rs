@@ -1,0 +1,68 @@
+//! Orders the jobs that entities and the application's SQL transactions have sent.
+//!
+//! The jobs of a *sequence* run one at a time, whatever their methods. Each is inserted as blocked, and is unblocked once
+//! it is the first unfinished one. That is a separate statement, which the sender runs after its commit and the previous
+//! job's node after storing its result. Whichever of them comes last sees both changes, so neither waits for the other.
+//! On SQLite, triggers unblock the job in the transaction itself, and the statement only finds its queue.
+
+use crate::{
+    dialect::Dialect,
+    engine::{SqlTransaction, StoreError, StoreValue},
+    node_store::NodeStore,
+};
+
+/// Number of advisory locks that all sequences share, so that they cannot fill the server's lock table.
+const LOCKS: u16 = 1024;
+
+/// A hash of the keys that identify a sequence.
+pub type SequenceId = [u8; 16];
+
+/// Returns the advisory lock that a transaction holds while it adds to a sequence.
+pub fn lock_of(sequence: &SequenceId) -> u16 {
+    u16::from_be_bytes([sequence[0], sequence[1]]) % LOCKS
+}
+
+/// Builds the statement that unblocks the first job in each of the selected sequences.
+///
+/// Whoever has locked a blocked job has cancelled it or added to its sequence, and so runs this statement later.
+macro_rules! unblock {
+    ($sequences:literal) => {
+        concat!("WITH batch (_stream) AS (", $sequences, ") ", include_str!("sql/unblock.sql"))
+    };
+}
+
+impl NodeStore {
+    /// Unblocks the jobs that are first in the given sequences, and returns their queues.
+    pub async fn unblock_sequences(&self, sequences: &[Vec<u8>]) -> Result<Vec<String>, StoreError> {
+        let sql = match self.database.dialect() {
+            Dialect::Postgres => unblock!("SELECT * FROM unnest($1)"),
+            Dialect::Sqlite => {
+                "SELECT queue FROM outpost_jobs WHERE stream = $1 AND length(stream) > 0 AND expires_ms = 0 \
+                 ORDER BY number LIMIT 1"
+            }
+        };
+        self.unblock(sql, vec![StoreValue::array(sequences, Vec::as_slice)]).await
+    }
+
+    /// Like [`NodeStore::unblock_sequences`], but for all of them. This reads every job that is in a sequence.
+    pub async fn unblock_all_sequences(&self) -> Result<Vec<String>, StoreError> {
+        if self.database.dialect() == Dialect::Sqlite {
+            return Ok(Vec::new());
+        }
+        let sql = unblock!("SELECT DISTINCT stream FROM outpost_jobs WHERE length(stream) > 0 AND expires_ms = 0");
+        self.unblock(sql, Vec::new()).await
+    }
+
+    async fn unblock(&self, sql: &'static str, values: Vec<StoreValue>) -> Result<Vec<String>, StoreError> {
+        let [rows] = self.transact(SqlTransaction::default().write(sql, values)).await?;
+        rows.into_iter().map(|mut row| row.text()).collect()
+    }
+
+    /// Returns the ID of the first unfinished job in a sequence.
+    pub async fn first_in_sequence(&self, sequence: &[u8]) -> Result<Option<String>, StoreError> {
+        const READ: &str = "SELECT id FROM outpost_jobs WHERE stream = $1 AND length(stream) > 0 AND expires_ms = 0 \
+                            AND NOT (is_unique AND state = 'dead-letter') ORDER BY number LIMIT 1";
+        let [mut rows] = self.transact(SqlTransaction::default().read(READ, vec![sequence.into()])).await?;
+        rows.pop().map(|mut row| row.text()).transpose()
+    }
+}
