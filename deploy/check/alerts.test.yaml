@@ -197,8 +197,8 @@ tests:
             exp_annotations:
               summary: Module has dead letters.
               description: >-
-                Module cart has dead-lettered call deliveries that must be retried or discarded manually. Run
-                `outpost delivery list cart --dead-letters` to see the errors.
+                Module cart has dead-lettered call deliveries that must be retried or cancelled manually. Run
+                `outpost job list --module cart --state dead-letter` to see the errors.
       - eval_time: 25m
         alertname: OutpostDeliveryLagHigh
         exp_alerts:
@@ -207,7 +207,7 @@ tests:
               summary: Deliveries are falling behind.
               description: >-
                 The oldest reminder delivery for module cart is more than 1 minute overdue. The receiver may be failing,
-                unavailable or too slow. Run `outpost delivery list` to see the most recent error.
+                unavailable or too slow. Run `outpost job list` to see the most recent error.
       - eval_time: 25m
         alertname: OutpostJobFailing
         exp_alerts:
@@ -216,7 +216,7 @@ tests:
               summary: Scheduled job is failing.
               description: >-
                 Job nightly in module cart is failing. This alert will resolve after the next successful run. Run
-                `outpost delivery list cart` to see the most recent error.
+                `outpost job list --module cart` to see the most recent error.
       - eval_time: 25m
         alertname: OutpostModuleHighErrorRate
         exp_alerts:

@@ -9,7 +9,7 @@ use crate::{
 /// Methods for holding back deliveries.
 impl TestCluster {
     /// Pauses the delivery of events, one-way calls, replies and jobs to a method, like
-    /// `outpost delivery pause`. Returns once all reachable nodes have stopped starting attempts.
+    /// `outpost job pause`. Returns once all reachable nodes have stopped starting attempts.
     ///
     /// `method` is a path such as `/shop.v1.Payment/Charge`, or just `Payment/Charge`. Use this to stop a saga at a
     /// particular step, so that you can crash a node or [upgrade](TestCluster::upgrade) the application at that point.

@@ -187,7 +187,7 @@ def browse(stack, shop, pictures):
 
     step("the module page shows subscriber backlogs")
     page.evaluate("location.hash = '#module/orders'")
-    deliveries = page.locator("section", has=page.get_by_role("heading", name="Deliveries"))
+    deliveries = page.locator("section", has=page.get_by_role("heading", name="Job backlogs"))
     expect(deliveries).to_contain_text(re.compile("Dead letters.*call.*support", re.S))
 
     step("events show their reasons with HTML escaped")
@@ -416,7 +416,7 @@ def browse_queues(stack, auctions, pictures):
     click("Discard… from vase")
     expect(dialog).to_contain_text(f"from vase in auctions to {method}")
     click("Cancel")
-    check(auctions.run("delivery", "list", "--dead-letters").stdout.count("(dead letter)") == 3, "cancelling discards nothing")
+    check(auctions.run("job", "list", "--state", "dead-letter").stdout.count(" dead-letter ") == 3, "cancelling discards nothing")
     click("Discard… from vase")
     click("Discard")
     expect(main.get_by_role("status")).to_contain_text("Discarded 1 dead letter")

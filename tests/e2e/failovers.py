@@ -74,7 +74,7 @@ class Trial:
         self.load.wait_for_calls(4)
 
     def _save_cluster_state(self):
-        for command in (["status"], ["cluster", "log"], ["delivery", "list"]):
+        for command in (["status"], ["cluster", "log"], ["job", "list"]):
             with contextlib.suppress(Failure):
                 self._sandbox.write(f"outpost-{command[-1]}.txt", self.cluster.outpost(*command))
 
@@ -120,10 +120,10 @@ class Trial:
 
     def _check_recovered(self, primary):
         stored = int(primary.sql("SELECT count(*) FROM outpost.outpost_outbox"))
-        deliveries = json.loads(self.cluster.outpost("delivery", "list", "-o", "json"))
+        deliveries = json.loads(self.cluster.outpost("job", "list", "-o", "json"))
         listed = sum(backlog["waiting"] for backlog in deliveries["backlogs"])
         check(stored == listed == 0, f"the outbox holds {stored} entries, and the CLI shows {listed} waiting")
-        check(not deliveries["problems"], f"the delivery list has problems: {deliveries['problems'][:3]}")
+        check(not deliveries["problems"], f"the job list has problems: {deliveries['problems'][:3]}")
         for node in NODES:
             self.cluster.healthy_placement(node)
 

@@ -197,7 +197,7 @@ async fn dead_letter_blocks_only_the_later_events_of_its_key(engine: Engine) {
 
     post.cluster.kill("n1");
     post.cluster.restart("n1").await;
-    post.wait_for_problem("run `outpost delivery list source --dead-letters`").await;
+    post.wait_for_problem("run `outpost job list --module source --state dead-letter`").await;
     post.cluster.wait_idle().await;
     let Backlog { waiting, dead_letters, .. } = post.backlog("journal").await;
     assert_eq!([waiting, dead_letters], [5, 2]);

@@ -120,7 +120,7 @@ groups:
           summary: Module has dead letters.
           description: >-
             Module {{ $labels.module }} has dead-lettered {{ $labels.kind }} deliveries that must be retried or
-            discarded manually. Run `outpost delivery list {{ $labels.module }} --dead-letters` to see the errors.
+            cancelled manually. Run `outpost job list --module {{ $labels.module }} --state dead-letter` to see the errors.
       - alert: OutpostDeliveryLagHigh
         expr: max by (job, namespace, module, kind, target) (outpost_deliveries_lag_seconds{kind!="cron"}) > 60
         for: 2m
@@ -129,7 +129,7 @@ groups:
           summary: Deliveries are falling behind.
           description: >-
             The oldest {{ $labels.kind }} delivery for module {{ $labels.module }} is more than 1 minute overdue. The
-            receiver may be failing, unavailable or too slow. Run `outpost delivery list` to see the most recent error.
+            receiver may be failing, unavailable or too slow. Run `outpost job list` to see the most recent error.
       - alert: OutpostJobFailing
         expr: max by (job, namespace, module, target) (outpost_deliveries_lag_seconds{kind="cron"}) > 60
         for: 2m
@@ -138,7 +138,7 @@ groups:
           summary: Scheduled job is failing.
           description: >-
             Job {{ $labels.target }} in module {{ $labels.module }} is failing. This alert will resolve after the next
-            successful run. Run `outpost delivery list {{ $labels.module }}` to see the most recent error.
+            successful run. Run `outpost job list --module {{ $labels.module }}` to see the most recent error.
       - alert: OutpostModuleHighErrorRate
         expr: >-
           sum by (job, namespace, module) (

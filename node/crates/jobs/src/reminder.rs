@@ -19,7 +19,7 @@ use crate::call::Call;
 ///
 /// After `delivery.max_attempts` failed attempts, a periodic reminder skips to its next occurrence and a one-shot
 /// reminder is dead-lettered. Any reminder that is interrupted by three crashes is also dead-lettered. Use
-/// `outpost delivery` to list, retry or discard dead letters.
+/// `outpost job` to list, retry or cancel dead letters.
 ///
 /// # Examples
 ///

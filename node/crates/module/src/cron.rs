@@ -65,7 +65,7 @@ impl Context {
     /// after it has finished a run that was already due.
     ///
     /// The job has the ID `cron:MODULE:NAME`. Use `outpost job get ID` to see its recent runs and the next one, and
-    /// `outpost delivery run MODULE NAME` to trigger a run manually.
+    /// `outpost job retry cron:MODULE:NAME` to trigger a run manually.
     ///
     /// # Retries
     ///

@@ -130,7 +130,7 @@ impl Registrar {
         let error = match self.log.propose_own(Command::pause_all("the database was taken over")).await {
             Ok(Ok(_)) => {
                 tracing::warn!(
-                    "took over the database and paused all deliveries; run `outpost delivery resume --all` to start them"
+                    "took over the database and paused all deliveries; run `outpost job resume --all` to start them"
                 );
                 return Ok(());
             }
@@ -288,7 +288,7 @@ impl Registrar {
             {
                 let problem = format!(
                     "{module}: this version cannot run a stored call to {method}: {error}; keep the method compatible \
-                     until `outpost delivery list` shows that such calls have completed"
+                     until `outpost job list` shows that such calls have completed"
                 );
                 found.push(Incompatibility { problem, allowed_by });
             }
@@ -347,7 +347,7 @@ impl Registrar {
             if found.iter().all(|it| it.allowed_by != *allowed_by) {
                 let problem = format!(
                     "{module}: this version removes {method}, which has {count} pending deliveries from `{sender}`; \
-                     wait until `outpost delivery list` shows that they have completed"
+                     wait until `outpost job list` shows that they have completed"
                 );
                 found.push(Incompatibility { problem, allowed_by: allowed_by.clone() });
             }

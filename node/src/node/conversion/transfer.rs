@@ -114,7 +114,7 @@ impl Transfer<'_> {
         if let Some(reason) = self.reason_to_pause() {
             tracing::warn!(
                 "paused all deliveries, because {reason}; pause the methods that must not run, apply your placement \
-                 document, and run `outpost delivery resume --all`"
+                 document, and run `outpost job resume --all`"
             );
         }
         Ok(())

@@ -148,7 +148,7 @@ impl Log {
             tracing::warn!(
                 location = self.store_location(),
                 "paused all deliveries, because the database may be a copy of one that is still in use; if its jobs \
-                 should run here, run `outpost delivery resume --all`"
+                 should run here, run `outpost job resume --all`"
             );
         }
         Ok(Some((entry, changed)))

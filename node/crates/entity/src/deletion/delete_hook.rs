@@ -81,7 +81,7 @@ impl EntityRuntime {
         {
             let Some(deadline) = step.deadline else {
                 return Err(format!(
-                    "{key:?} is waiting for its call to `{}` to end; see `outpost delivery list {}`",
+                    "{key:?} is waiting for its call to `{}` to end; see `outpost job list --module {}`",
                     step.method, storage.model.module
                 )
                 .into());

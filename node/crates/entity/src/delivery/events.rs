@@ -129,7 +129,7 @@ impl OutboxBacklog for Dispatcher {
         let shard = self.engine.context.module();
         Err(Status::resource_exhausted(format!(
             "outbox backlog is full: `{shard}` has {limit} pending calls to `{receiver}` (`delivery.max_backlog`); \
-             run `outpost delivery list` for details"
+             run `outpost job list` for details"
         )))
     }
 }

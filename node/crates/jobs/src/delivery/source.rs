@@ -91,7 +91,7 @@ impl DeliveryEngine {
             Some(backlog) => {
                 let subject = subject(backlog);
                 let text = format!(
-                    "some {subject} were dead-lettered; run `outpost delivery list {module} --dead-letters` for details"
+                    "some {subject} were dead-lettered; run `outpost job list --module {module} --state dead-letter` for details"
                 );
                 supervisor.report_problem(Problem::DeadLetters, shard, &text);
             }
@@ -103,8 +103,8 @@ impl DeliveryEngine {
                 let subject = subject(backlog);
                 let cause = self.cause_of_delay(backlog);
                 let is_call = backlog.kind == DeliveryKind::Call.as_str();
-                let owner = if is_call { String::new() } else { format!(" {module}") };
-                let text = format!("{subject} are delayed (see `outpost delivery list{owner}`): {cause}");
+                let owner = if is_call { String::new() } else { format!(" --module {module}") };
+                let text = format!("{subject} are delayed (see `outpost job list{owner}`): {cause}");
                 supervisor.report_problem(Problem::Backlog, shard, &text);
             }
             None => supervisor.resolve_problem(Problem::Backlog, shard),

@@ -184,7 +184,7 @@ impl JobRunner {
             }
             if backlog.lag_ms > Some(MAX_LAG_MS) || backlog.waiting > self.policy.max_backlog / 2 {
                 let cause = self.cause_of_delay(&queue, &backlog);
-                delays.push(format!("{subject} are delayed (see `outpost delivery list`): {cause}"));
+                delays.push(format!("{subject} are delayed (see `outpost job list`): {cause}"));
             }
         }
         let dead_letters = (!dead.is_empty()).then(|| {

@@ -84,7 +84,7 @@ impl State {
         if !self.paused_methods.contains_key(method) {
             if self.paused_methods.len() >= MAX_PAUSED_METHODS && method != ALL_DELIVERIES {
                 let problem = format!(
-                    "cannot pause more than {MAX_PAUSED_METHODS} methods; run `outpost delivery resume` for another \
+                    "cannot pause more than {MAX_PAUSED_METHODS} methods; run `outpost job resume` for another \
                      method first"
                 );
                 return Err(Rejection::InvalidChange { module: module.clone(), problem });

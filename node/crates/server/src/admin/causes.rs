@@ -217,8 +217,8 @@ impl<'a> RootCauses<'a> {
                 return self.add(None, Some(me), CauseKey::text(ISOLATED), ISOLATED);
             }
             (None, _) if state.is_paused_as_copy() => {
-                "no jobs or events run, because the database may be a copy of one that is still in use; discard those that \
-                 must not run here, and start the rest with `outpost delivery resume --all`"
+                "no jobs or events run, because the database may be a copy of one that is still in use; cancel those that \
+                 must not run here, and start the rest with `outpost job resume --all`"
                     .to_owned()
             }
             (None, _) => return,

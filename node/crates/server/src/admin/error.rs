@@ -120,7 +120,7 @@ impl AdminError {
 
 fn method_hint(similar: &[String]) -> String {
     if similar.is_empty() {
-        "expected SERVICE/METHOD, as listed by `outpost delivery list`".to_owned()
+        "expected SERVICE/METHOD, as listed by `outpost job list`".to_owned()
     } else {
         format!("did you mean `{}`?", similar.join("` or `"))
     }

@@ -64,7 +64,7 @@ pub(super) fn write(page: &mut MetricsEncoder<'_>, modules: &[SupervisedModule])
     page.gauge(descriptor, backlogs.iter().map(|(labels, backlog)| (*labels, backlog.waiting)))?;
     let descriptor = MetricDescriptor(
         "deliveries_dead_letters",
-        "Number of dead-lettered deliveries, which are not retried automatically. See `outpost delivery list`.",
+        "Number of dead-lettered deliveries, which are not retried automatically. See `outpost job list`.",
     );
     page.gauge(descriptor, backlogs.iter().map(|(labels, backlog)| (*labels, backlog.dead_letters)))?;
     let descriptor = MetricDescriptor(
