@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Measures dashboard page load times on a cluster with 100 nodes and 1,000 modules. Needs 4 GB of memory and takes a few minutes.
 #
-# Requires Chromium and the Python packages installed by `.ci/slow dashboard`.
+# Requires Chromium and the Python packages installed by `.ci/slow browser/dashboard`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-target}

@@ -5,24 +5,11 @@ use outpost_tests::v1::{Ask, RelayHandle};
 
 use crate::start::{Desk, File, assert_contains_all, config_error, config_errors, flag, variable, with_desk};
 
-/// Internal settings that only tests and benchmarks change. They are omitted from the configuration reference.
-const UNDOCUMENTED_SETTINGS: [&str; 5] = [
-    "cluster.gossip_interval",
-    "cluster.phi_threshold",
-    "ingress.handshake_timeout",
-    "ingress.max_concurrent_streams",
-    "ingress.preface_timeout",
-];
-
 #[test]
 fn every_setting_is_documented_with_its_default() {
     let settings = App::new("app", "1").settings(&ConfigSources::default()).unwrap();
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/configuration.md")).unwrap();
-    for key in UNDOCUMENTED_SETTINGS {
-        assert!(settings.iter().any(|entry| entry.key == key), "`{key}` is not a setting");
-        assert!(!page.contains(key), "`{key}` is documented; remove it from UNDOCUMENTED_SETTINGS");
-    }
-    for entry in settings.iter().filter(|entry| !UNDOCUMENTED_SETTINGS.contains(&entry.key.as_str())) {
+    for entry in &settings {
         let row = format!("| `{}` | `{}` |", entry.key, entry.value);
         assert!(page.contains(&row), "docs/configuration.md is missing a row that starts with {row}");
     }

@@ -1,6 +1,6 @@
 """Uses the chat example in Chromium, on a desktop and a phone. Answers stream through a move, an upgrade and a crash.
 
-    .ci/slow chat
+    .ci/slow browser/chat
     python tests/e2e/chat.py --pictures docs/pictures    # Also update the screenshot in the example's README
 """
 

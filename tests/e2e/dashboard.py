@@ -2,7 +2,7 @@
 
 The entity browser and the queues page are tested against the application in tests/auctions.
 
-    .ci/slow dashboard
+    .ci/slow browser/dashboard
     python tests/e2e/dashboard.py --pictures docs/pictures    # Also update the screenshots in the docs
     python tests/e2e/dashboard.py --entities                  # Only test the entity browser
     python tests/e2e/dashboard.py --queues                    # Only test the queues page

@@ -12,7 +12,7 @@ promoted. Both sides take writes until the network is repaired. This scenario re
 The `patroni` scenario only runs if it is named explicitly. Prints a Markdown table of the pauses, each measured from
 the promotion until every node that can reach the new primary has acknowledged a write that is stored in it.
 
-Run by `.ci/slow failovers` and `.ci/slow patroni`, which install the required programs.
+Run by `.ci/slow postgres/failovers` and `.ci/slow postgres/patroni`, which install the required programs.
 """
 
 import argparse

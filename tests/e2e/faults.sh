@@ -12,4 +12,4 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 export TEST_KEEP=1 RUST_BACKTRACE=1
 
-exec cargo nextest run --release --test cluster --test entities --run-ignored only --no-capture --no-fail-fast "${@:-::long::}" -- --skip suspicions
+exec cargo nextest run --release --test cluster --test entities --run-ignored only --no-capture --no-fail-fast "${@:-long::}" -- --skip suspicions

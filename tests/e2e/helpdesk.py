@@ -1,6 +1,6 @@
 """Uses the help desk example in Chromium, on a desktop and a phone, through a move, an upgrade and a crash.
 
-    .ci/slow helpdesk
+    .ci/slow browser/helpdesk
     python tests/e2e/helpdesk.py --pictures docs/pictures    # Also update the screenshot in the example's README
 
 The upgrade needs a second build, which `.ci/slow` leaves in `helpdesk-next`.

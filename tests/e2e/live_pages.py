@@ -1,6 +1,6 @@
 """Uses a live page in Chromium through updates, deploys, crashes and an outage (INV-31).
 
-    .ci/slow live-pages
+    .ci/slow browser/live-pages
     python tests/e2e/live_pages.py --quick      # 2 deploys, 1 crash and an outage of 10 s
     python tests/e2e/live_pages.py --latency    # Only measure the time from a write on one node to the DOM on another
 

@@ -10,4 +10,4 @@ trap 'rm -rf "$copy"' EXIT
 git ls-files -z --cached --others --exclude-standard | tar --null --files-from - --ignore-failed-read -c | tar -x -C "$copy"
 cd "$copy"
 cargo update
-CARGO_TARGET_DIR=$target cargo nextest run --no-fail-fast --test calls -E 'test(/^(web|parity::web|json|ingress)::/)'
+CARGO_TARGET_DIR=$target cargo nextest run --no-fail-fast --test web

@@ -1,4 +1,4 @@
-"""Calls a Rust service with stock clients that know nothing about Outpost. Run by `.ci/slow clients`."""
+"""Calls a Rust service with stock clients that know nothing about Outpost. Run by `.ci/slow clients/rust-services`."""
 
 import json
 import os

@@ -1,6 +1,6 @@
 """Uses Chromium to place an order in the `cargo demo` storefront while modules are moved and nodes are stopped.
 
-    .ci/slow storefront
+    .ci/slow browser/storefront
     python tests/e2e/storefront.py --pictures docs/pictures    # Also update the screenshot in the shop's README
 """
 

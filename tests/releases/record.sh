@@ -22,9 +22,9 @@ recorded=$(mktemp -d)
 trap 'rm -rf "$recorded"' EXIT
 export TEST_RECORD=$recorded
 cargo nextest run --package outpost-store --lib released_migrations_are_unchanged
-cargo nextest run --test entities -E 'test(/^releases::.*_store_of_the_current_code_/)'
+cargo nextest run --test store -E 'test(/^release_.*_store_of_the_current_code_/)'
 
 git rev-parse HEAD >"$recorded/commit"
 mkdir "$release"
 cp "$recorded"/{commit,sqlite.db,postgres.sql} "$release"
-echo "recorded $release; add its tests to tests/entities/releases, and commit both"
+echo "recorded $release; add its tests to tests/store, and commit both"

@@ -166,8 +166,16 @@ async fn sqlite_and_postgres_agree_on_random_operations() {
     // Engines would also agree on operations that never have an effect, or never fail.
     let batches =
         ["held: [true, true]", "false]", "Duplicate", "Conflict", "RangeRow", "OutboxEntry", "StoredResponse"];
-    let jobs =
-        ["Scheduled", "Blocked", "Ready", "Running", "DeadLetter", "Succeeded", "mark: Cancelled", "mark: Applied"];
+    let jobs = [
+        "Scheduled",
+        "Blocked",
+        "Ready",
+        "Running",
+        "DeadLetter",
+        "Succeeded",
+        "pending_end: Cancelled",
+        "pending_end: Applied",
+    ];
     let others = ["is_held: true", "StoredChunk", "retried 1", "updated false"];
     let mut missing = [&batches[..], &jobs, &others].concat();
     missing.retain(|part| !results.contains(part));

@@ -35,8 +35,8 @@ pub(crate) fn job_id(rng: &mut StdRng) -> String {
     format!("job-{:02}", rng.random_range(0..30))
 }
 
-/// Returns the stream of the jobs that an entity sends in order.
-pub(crate) fn stream_of(module: &str, key: &[u8]) -> Vec<u8> {
+/// Returns the sequence of the jobs that an entity sends in order.
+pub(crate) fn sequence_of(module: &str, key: &[u8]) -> Vec<u8> {
     [module.as_bytes(), key].concat()
 }
 
@@ -48,7 +48,7 @@ fn bytes(rng: &mut StdRng) -> Vec<u8> {
     (0..rng.random_range(0..4)).map(|_| rng.random()).collect()
 }
 
-/// Returns a job that is in no stream.
+/// Returns a job that is in no sequence.
 pub(crate) fn new_job(rng: &mut StdRng, id: String, now: Timestamp) -> NewJob {
     NewJob {
         id,
@@ -180,7 +180,7 @@ impl RandomBatch<'_> {
             job.sender_key = key.to_vec();
             // A call that has a delay or a deadline is never ordered.
             if job.due_at == self.now && job.deadline.is_none() {
-                job.stream = stream_of(module, key);
+                job.sequence = sequence_of(module, key);
             }
             change.jobs.push(job);
         }

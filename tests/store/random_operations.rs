@@ -27,7 +27,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _}
 
 use crate::random_batches::{
     COLLECTION, INDEX, KEYS, LANE, MODULES, QUEUE_KEYS, QUEUES, RandomBatch, UNIQUE_INDEX, job_id, new_job, pick,
-    stream_of,
+    sequence_of,
 };
 
 pub(crate) const CLUSTER: &str = "blue";
@@ -112,12 +112,12 @@ impl RandomOperations {
             87..94 => self.sweep().await,
             _ => self.read_jobs().await,
         };
-        // On PostgreSQL, whoever changes a stream unblocks it afterwards. On SQLite, triggers have already done that.
-        let streams: Vec<_> = MODULES.iter().flat_map(|module| KEYS.map(|key| stream_of(module, key))).collect();
+        // On PostgreSQL, whoever changes a sequence unblocks it afterwards. On SQLite, triggers have already done that.
+        let sequences: Vec<_> = MODULES.iter().flat_map(|module| KEYS.map(|key| sequence_of(module, key))).collect();
         if self.rng.random_bool(0.8) {
-            self.store.unblock_streams(&streams).await.unwrap();
+            self.store.unblock_sequences(&sequences).await.unwrap();
         } else {
-            self.store.unblock_all_streams().await.unwrap();
+            self.store.unblock_all_sequences().await.unwrap();
         }
         step
     }
@@ -328,7 +328,7 @@ impl RandomOperations {
         let mut sweep = self.store.sweep_jobs(self.now).await.unwrap();
         sweep.expired.sort_by_key(|row| row.number);
         let mut applied = Vec::new();
-        // Last first, because on SQLite the end of a job would change the state of the next one in its stream.
+        // Last first, because on SQLite the end of a job would change the state of the next one in its sequence.
         for row in sweep.expired.iter().rev() {
             let update = self.transition(row, JobState::Cancelled);
             applied.push(self.store.update_job(Arc::new(update), Duration::ZERO).await.unwrap());
@@ -347,13 +347,13 @@ impl RandomOperations {
 
     async fn read_jobs(&mut self) -> Step {
         let id = job_id(&mut self.rng);
-        let stream = stream_of(pick(&mut self.rng, &MODULES), pick(&mut self.rng, &KEYS));
+        let sequence = sequence_of(pick(&mut self.rng, &MODULES), pick(&mut self.rng, &KEYS));
         let result = (
             unnumbered(self.store.job(&id).await.unwrap()),
-            self.store.first_in_stream(&stream).await.unwrap(),
+            self.store.first_in_sequence(&sequence).await.unwrap(),
             sorted(self.store.count_jobs().await.unwrap()),
             sorted(unnumbered(self.store.finished_jobs(None, None, 100).await.unwrap())),
         );
-        Step::new(format!("read {id} and the stream {stream:?}"), result)
+        Step::new(format!("read {id} and the sequence {sequence:?}"), result)
     }
 }

@@ -455,7 +455,7 @@ fn is_dead_reminder(key: u32, id: &str) -> bool {
     let (_, reminders) = simulation::stored_entity(VAULT, &Key::new(&key)).unwrap_or_default();
     let reminders = String::from_utf8_lossy(&reminders);
     // In the encoded list, a reminder's error comes after its request and before the next reminder's method name. The
-    // text comes from `count_crash` in `node/crates/module/src/delivery/attempts.rs`.
+    // text comes from `count_crash` in `node/crates/jobs/src/delivery/retries.rs`.
     let own = reminders.split_once(id).and_then(|(_, rest)| rest.split(SERVICES[1]).next());
     own.is_some_and(|own| own.contains("three crashes"))
 }

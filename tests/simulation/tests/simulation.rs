@@ -3,7 +3,7 @@
 
 use std::{path::Path, process::Output};
 
-/// Seeds that the `simulation` suite runs. The `new-seeds` suite runs fresh ones.
+/// Seeds that `simulation/fixed-seeds` runs. `simulation/new-seeds` runs fresh ones.
 const FEW: &str = "20";
 /// Number of seeds needed to detect most disabled rules.
 const SEEDS: &str = "60";
@@ -79,7 +79,7 @@ fn attempts_survive_graceful_stops() {
     assert!(output.status.success(), "{}", text(&output));
 }
 
-/// `.ci/slow hog` runs the same scenario for an hour.
+/// `.ci/slow simulation/hog` runs the same scenario for an hour.
 #[test]
 fn blocked_workers_do_not_expire_leases() {
     let output = simulate(&["replay", "1", "--hog", "--seconds", "70"]);

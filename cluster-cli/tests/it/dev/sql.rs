@@ -1,6 +1,6 @@
 //! Tests what `outpost dev` does to a project's database before it builds. All of them need PostgreSQL.
 //!
-//! The projects depend on stand-ins for sqlx and Outpost, so that they build at once. `.ci/slow outside` uses the real ones.
+//! The projects depend on stand-ins for sqlx and Outpost, so that they build at once. `.ci/slow docs/guides` uses the real ones.
 
 use outpost::{App, BoxError, Module};
 use outpost_tests::{cluster::nodes, postgres::Postgres};

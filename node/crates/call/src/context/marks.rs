@@ -26,7 +26,7 @@ pub struct PollSite(u64);
 
 impl PollSite {
     /// Allocates an identifier for a new module.
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         static MODULES: AtomicU64 = AtomicU64::new(0);
         Self((MODULES.fetch_add(1, Ordering::Relaxed) % u64::from(u16::MAX) + 1) << MODULE_SHIFT)
     }

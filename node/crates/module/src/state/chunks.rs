@@ -4,7 +4,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use tokio::sync::mpsc;
 
 /// Chunk size for state transfers, in bytes.
-const CHUNK_SIZE: usize = 256 << 10;
+pub(super) const CHUNK_SIZE: usize = 256 << 10;
 /// Number of chunks that can be buffered before the writer has to wait.
 const QUEUE_CAPACITY: usize = 8;
 

@@ -359,6 +359,8 @@ debug_fields!(ErasedState {});
 mod tests {
     use std::collections::BTreeMap;
 
+    use serde::Serialize;
+
     use super::*;
     use crate::state::{
         chunks::{CHUNK_SIZE, SnapshotError},

@@ -2,7 +2,7 @@
 //!
 //! This is the only path that bypasses [`Local::admit`](crate::host::local::Local::admit) and
 //! [`Execution::run`](crate::host::execution::Execution::run). Their steps are inlined here, because every additional
-//! function would copy the request and the response again. The tests in `tests/calls/parity.rs` verify that both
+//! function would copy the request and the response again. The tests in `tests/services/parity.rs` verify that both
 //! implementations behave the same.
 
 use std::{
