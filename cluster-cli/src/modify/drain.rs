@@ -165,7 +165,7 @@ mod tests {
         let moved = |module: &str, more: &str| Event {
             kind: "moved".to_owned(),
             module: module.to_owned(),
-            text: format!("moved {module} to node-2 at epoch 3, with 1 MiB of state; calls waited for 2ms{more}"),
+            text: format!("moved {module} to node-2, with 1 MiB of state; calls waited for 2ms{more}"),
             ..Event::default()
         };
         let events =

@@ -224,7 +224,7 @@ mod tests {
 
     #[test]
     fn wait_time_excludes_note_about_lost_state() {
-        let text = "moved cart to node-2 at epoch 3; calls waited for 12.3ms; in-memory state on node-1 was lost";
+        let text = "moved cart to node-2; calls waited for 12.3ms; in-memory state on node-1 was lost";
         let moved = FinishedMove { text: text.to_owned(), took_ms: None };
         assert_eq!((moved.waited(), moved.cancelled_calls(), moved.state()), (Some("12.3ms"), None, None));
 
@@ -239,7 +239,7 @@ mod tests {
         let moved = event(
             9,
             "moved",
-            "moved cart to node-2 at epoch 3, with 64.0 MiB of state; calls waited for 12.3ms: 1 call was cancelled",
+            "moved cart to node-2, with 64.0 MiB of state; calls waited for 12.3ms: 1 call was cancelled",
         );
         let other = Event { module: "orders".to_owned(), ..event(8, "move-aborted", "orders remains on node-1") };
         let MoveOutcome::Moved(whole) =
@@ -250,7 +250,7 @@ mod tests {
         assert_eq!((whole.waited(), whole.state(), whole.took_ms), (Some("12.3ms"), Some("64.0 MiB"), Some(2000)));
         assert_eq!(whole.cancelled_calls(), Some("1 call was cancelled"));
 
-        let plain = Event { text: "moved cart to node-2 at epoch 3; calls waited for 80.0µs".to_owned(), ..moved };
+        let plain = Event { text: "moved cart to node-2; calls waited for 80.0µs".to_owned(), ..moved };
         let MoveOutcome::Moved(plain) = move_outcome(&[plain], "cart", 7) else { panic!("expected a successful move") };
         assert_eq!((plain.waited(), plain.state(), plain.took_ms), (Some("80.0µs"), None, None));
 

@@ -26,7 +26,7 @@ impl FakeCluster {
     }
 
     fn cart_serves_on_node_2(&self, with: &str) {
-        let text = format!("moved cart to node-2 at epoch 3{with}; calls waited for 12.3ms");
+        let text = format!("moved cart to node-2{with}; calls waited for 12.3ms");
         self.push_event(event(1635, "moved", "cart", &text));
         self.change_module("cart", |cart| {
             end_move(cart);
@@ -376,7 +376,7 @@ async fn events_show_each_move_phase_and_its_cause() {
     for (index, kind, text) in [
         (101, "move-started", "moving cart from node-1 to node-2: the sale"),
         (102, "move-prepared", "cart is ready on node-2"),
-        (103, "moved", "moved cart to node-2 at epoch 3, with 1.0 MiB of state; calls waited for 2ms"),
+        (103, "moved", "moved cart to node-2, with 1.0 MiB of state; calls waited for 2ms"),
         (104, "activated", "cart is serving on node-2"),
         (105, "move-aborted", "cart remains on node-2: module recently failed to start on node-3"),
         (106, "assigned", "assigned cart to node-3: node-2 is down"),

@@ -684,7 +684,7 @@ impl Admin for AdminService {
         };
         let mut text = format!("operator requested to {what}");
         let DeliveryFilter { kind: of_kind, name, key } = request.filter.clone().unwrap_or_default();
-        for (words, value) in [("of kind", of_kind), ("named", name), ("for entity", key)] {
+        for (words, value) in [("of kind", of_kind), ("named", name), ("with key", key)] {
             if !value.is_empty() {
                 text += &format!(" {words} {value:?}");
             }

@@ -273,8 +273,7 @@ impl AssignmentEdit<'_> {
         // The CLI parses this text, so keep the phrases ", with", " of state" and "calls waited for" intact.
         let with =
             if bytes > 0 { format!(", with {} of state", ByteSize(bytes).display().iec()) } else { String::new() };
-        let epoch = self.assignment.epoch;
-        let mut text = format!("moved {} to {node} at epoch {epoch}{with}; calls waited for {waited:.1?}", self.module);
+        let mut text = format!("moved {} to {node}{with}; calls waited for {waited:.1?}", self.module);
         if self.state.class(self.module) == StateClass::Fixed {
             self.record_memory_loss(&from.process.node, &mut text);
         }
