@@ -124,7 +124,7 @@ fn replace(mark: u64) -> u64 {
 pub struct LongPoll {
     pub site: PollSite,
     /// Identifier that is unique among running threads.
-    pub(crate) thread: usize,
+    pub thread: usize,
     /// Sequence number of the first sample that observed the poll.
     pub since: u64,
 }
