@@ -57,11 +57,11 @@ impl<'a> Writer<'a> {
     }
 
     fn list(self) -> Container<'a> {
-        Container { out: self.tag(Tag::List).0, starts: None, has_fields: false }
+        Container { out: self.tag(Tag::List).0, starts: None }
     }
 
     fn unordered(self, tag: Tag) -> Container<'a> {
-        Container { out: self.tag(tag).0, starts: Some(Vec::new()), has_fields: false }
+        Container { out: self.tag(tag).0, starts: Some(Vec::new()) }
     }
 }
 
@@ -188,9 +188,10 @@ impl<'a> Serializer for Writer<'a> {
         Ok(self.variant(variant).list())
     }
 
-    fn serialize_map(self, length: Option<usize>) -> Result<Container<'a>, Error> {
-        // A struct with a flattened field poses as a map of unknown length.
-        Ok(Container { has_fields: length.is_none(), ..self.unordered(Tag::Map) })
+    // A struct with a flattened field also arrives here. Its unset fields stay, since serde passes them in the same way as
+    // the null entry of a flattened map, or the variant of a flattened enum.
+    fn serialize_map(self, _: Option<usize>) -> Result<Container<'a>, Error> {
+        Ok(self.unordered(Tag::Map))
     }
 
     fn serialize_struct(self, _: &'static str, _: usize) -> Result<Container<'a>, Error> {
@@ -212,8 +213,6 @@ struct Container<'a> {
     out: &'a mut Vec<u8>,
     /// The position of each member, unless their order matters.
     starts: Option<Vec<usize>>,
-    /// Whether some entries of this map may be the fields of a struct.
-    has_fields: bool,
 }
 
 impl Container<'_> {
@@ -224,13 +223,9 @@ impl Container<'_> {
         member.serialize(Writer(self.out))
     }
 
+    /// Adds a field of a struct, unless it is `None`.
     fn add_field<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> Result<(), Error> {
         self.add(name)?;
-        self.add_value_of_field(value)
-    }
-
-    /// Removes the field again if it is `None`.
-    fn add_value_of_field<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
         let value_start = self.out.len();
         value.serialize(Writer(self.out))?;
         if self.out[value_start..] == [Tag::None as u8]
@@ -285,17 +280,6 @@ impl ser::SerializeMap for Container<'_> {
         value.serialize(Writer(self.out))
     }
 
-    fn serialize_entry<K, V>(&mut self, key: &K, value: &V) -> Result<(), Error>
-    where
-        K: Serialize + ?Sized,
-        V: Serialize + ?Sized,
-    {
-        self.add(key)?;
-        // serde passes the name of a field as a `str`, whereas the key of a flattened map is a sized type.
-        let is_field = self.has_fields && type_name::<K>() == type_name::<str>();
-        if is_field { self.add_value_of_field(value) } else { self.serialize_value(value) }
-    }
-
     fn end(self) -> Result<(), Error> {
         self.finish()
     }
@@ -323,34 +307,20 @@ mod tests {
     }
 
     #[test]
-    fn flattened_struct_also_leaves_out_unset_fields() {
+    fn nulls_of_a_flattened_map_or_enum_matter() {
         #[derive(Serialize)]
-        struct Order {
-            note: Option<u8>,
+        struct Patch<T> {
             #[serde(flatten)]
-            counts: BTreeMap<char, u8>,
-        }
-        let counts = BTreeMap::from([('a', 1)]);
-        assert_eq!(form(&counts), form(Order { note: None, counts: counts.clone() }));
-        assert_ne!(form(BTreeMap::from([('a', None::<u8>)])), form(BTreeMap::<char, u8>::new()));
-    }
-
-    #[test]
-    fn flattened_map_keeps_its_null_entries() {
-        #[derive(Serialize)]
-        struct Patch {
-            #[serde(flatten)]
-            note: Note,
-            #[serde(flatten)]
-            fields: BTreeMap<&'static str, Option<u8>>,
+            change: T,
         }
         #[derive(Serialize)]
-        struct Note {
-            note: Option<u8>,
+        enum Change {
+            Email(Option<String>),
+            Phone(Option<String>),
         }
-        for fields in [BTreeMap::from([("a", None)]), BTreeMap::new()] {
-            assert_eq!(form(&fields), form(Patch { note: Note { note: None }, fields }));
-        }
+        let patch = |change: BTreeMap<&str, Option<u8>>| form(Patch { change });
+        assert_ne!(patch(BTreeMap::from([("a", None)])), patch(BTreeMap::new()));
+        assert_ne!(form(Patch { change: Change::Email(None) }), form(Patch { change: Change::Phone(None) }));
     }
 
     fn random_value(rng: &mut StdRng, depth: u8) -> Value {
