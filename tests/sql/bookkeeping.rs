@@ -214,6 +214,13 @@ async fn end_of_an_attempt_cancels_its_query_on_the_pool() {
 }
 
 #[tokio::test]
+async fn end_of_an_attempt_cancels_its_query_whatever_the_server_checks_by_itself() {
+    let database = Postgres::with("client_connection_check_interval = 10min").await;
+    let (shop, scripts) = with_scripts(nodes(1).set("delivery.timeout", "400ms"), database).await;
+    check_that_query_is_cancelled(&shop, &scripts).await;
+}
+
+#[tokio::test]
 async fn end_of_an_attempt_cancels_its_query_on_the_pool_of_the_application() {
     let database = Postgres::database().await;
     let url = format!("{}?application_name=mine", database.url());

@@ -103,6 +103,26 @@ async fn transactions_continue_when_only_the_store_has_to_reconnect() {
 }
 
 #[tokio::test]
+async fn pool_keeps_its_connections_when_the_idle_one_is_closed() {
+    let shop = Shop::start(nodes(1)).await;
+    let mut connection = shop.senders.db.acquire().await.unwrap();
+    let backend: i32 = sqlx::query_scalar("SELECT pg_backend_pid()").fetch_one(&mut *connection).await.unwrap();
+    // The second replacement shows that the node has finished dealing with the first.
+    for _ in 0..2 {
+        let sentinel = "FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid() \
+            AND (query LIKE 'SELECT pg_postmaster_start_time()%' OR query LIKE 'SELECT system_identifier%')";
+        shop.database.sql(&format!("SELECT pg_terminate_backend(pid, 5000) {sentinel}")).await;
+        wait_for_rows(&shop.database, &format!("SELECT count(*) > 0 {sentinel}"), &["t"]).await;
+    }
+    drop(connection);
+    until("the same connection", async || {
+        let query = sqlx::query_scalar::<_, i32>("SELECT pg_backend_pid()").fetch_one(&shop.senders.db);
+        (query.await.unwrap() == backend).then_some(()).ok_or_else(String::new)
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn jobs_also_run_again_on_the_pool_of_the_application() {
     let database = Postgres::start().await;
     let proxy = Proxy::before((Ipv4Addr::LOCALHOST, database.port).into()).await;

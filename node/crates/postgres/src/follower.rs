@@ -4,12 +4,12 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use outpost_core::config::Secret;
 use outpost_store::engine::StoreError;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_postgres::Client;
 
 use crate::{primary::Primary, server::PgAddress, session::PgSession, tunnel::Tunnel};
 
-/// Time after which an idle connection counts as dead, given that the same server has just responded on a new one.
+/// Time after which an idle connection counts as dead, given that a later request on a new one has had its response.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A handle to the store's knowledge of the primary. Cheap to clone.
@@ -19,29 +19,14 @@ pub struct PrimaryFollower(Arc<Primary>);
 /// The server that was the primary when it was looked for.
 #[derive(Debug)]
 pub struct LocatedPrimary {
-    /// Stays idle, and so shows whether the connections that are about as old still work.
-    session: PgSession,
+    address: PgAddress,
     /// Tells the server from one that has taken over its disk or its address, which leaves the timeline as it was.
     started_at: String,
+    generation: u64,
     failed_connects: u64,
-}
-
-impl LocatedPrimary {
-    /// Returns `true` if connections to this server may never get a response, now that `found` has been located.
-    ///
-    /// That is so if it has been replaced, or if a proxy or a firewall has forgotten them without closing them.
-    pub async fn is_cut_off(&self, found: &Self) -> bool {
-        if self.session.address != found.session.address || self.started_at != found.started_at {
-            return true;
-        }
-        // An error is no silence, since the other connections get one too.
-        let ping = self.session.run(2 * SILENCE_TIMEOUT, async |client| client.batch_execute("").await);
-        let is_silent = timeout(SILENCE_TIMEOUT, ping).await.is_err();
-        if is_silent {
-            tracing::warn!("open connections to the database have stopped responding; replacing those of the pool");
-        }
-        is_silent
-    }
+    is_read_only: bool,
+    /// Stays idle, and so shows whether the connections that are about as old still work.
+    sentinel: PgSession,
 }
 
 impl PrimaryFollower {
@@ -51,24 +36,68 @@ impl PrimaryFollower {
 
     /// Finds the primary by connecting to it.
     pub async fn locate(&self) -> Result<LocatedPrimary, StoreError> {
-        let limit = self.0.connect_timeout();
-        let session = timeout(limit, self.0.connect()).await.map_err(|_| StoreError::timed_out(limit))??;
+        let session = self.connect().await?;
         let read_start = async |client: &Client| {
             client.query_typed_one("SELECT pg_postmaster_start_time()::text", &[]).await?.try_get(0)
         };
-        let started_at = session.run(limit, read_start).await?;
-        Ok(LocatedPrimary { session, started_at, failed_connects: self.0.failed_connects() })
+        Ok(LocatedPrimary {
+            address: session.address.clone(),
+            started_at: session.run(self.0.connect_timeout(), read_start).await?,
+            generation: session.generation,
+            failed_connects: self.0.failed_connects(),
+            is_read_only: session.is_read_only,
+            sentinel: session,
+        })
+    }
+
+    async fn connect(&self) -> Result<PgSession, StoreError> {
+        let limit = self.0.connect_timeout();
+        timeout(limit, self.0.connect()).await.map_err(|_| StoreError::timed_out(limit))?
+    }
+
+    /// Reopens the idle connection to a primary if it has been closed. An idle timeout says nothing about the others.
+    pub async fn keep_sentinel(&self, primary: &mut LocatedPrimary) -> Result<(), StoreError> {
+        if primary.sentinel.is_closed() {
+            primary.sentinel = self.connect().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns `true` if connections to `former` may never get a response, now that `found` has been located.
+    ///
+    /// That is so if the server has been replaced, or if a proxy or a firewall has forgotten them without closing them.
+    pub async fn is_cut_off(&self, former: &LocatedPrimary, found: &LocatedPrimary) -> Result<bool, StoreError> {
+        if former.address != found.address || former.started_at != found.started_at {
+            return Ok(true);
+        }
+        // A busy server or pooler delays both pings, and the old connection's is first in line.
+        let limit = self.0.connect_timeout();
+        let control = async {
+            timeout(limit, found.sentinel.ping()).await.map_err(|_| StoreError::timed_out(limit))??;
+            sleep(SILENCE_TIMEOUT).await;
+            Ok::<_, StoreError>(true)
+        };
+        let is_cut_off = tokio::select! {
+            biased;
+            // Whoever has closed this connection in an orderly way would do the same to the others.
+            result = former.sentinel.ping() => result.is_err() && former.sentinel.is_dropped(),
+            result = control => result?,
+        };
+        if is_cut_off {
+            tracing::warn!("open connections to the database have stopped responding; replacing those of the pool");
+        }
+        Ok(is_cut_off)
     }
 
     /// Returns a URL for sqlx that has a single address, and the current contents of the password file.
     pub async fn url(&self, primary: &LocatedPrimary) -> Result<Secret, StoreError> {
-        Ok(self.0.server().sqlx_url(&primary.session.address).await?)
+        Ok(self.0.server().sqlx_url(&primary.address).await?)
     }
 
     /// Returns the directory and port of a Unix socket to connect to without TLS instead, if the URL would be less secure.
     pub async fn tunnel(&self, primary: &LocatedPrimary) -> Result<Option<(&Path, u16)>, StoreError> {
         let server = self.0.server();
-        let address = &primary.session.address;
+        let address = &primary.address;
         let PgAddress::Tcp { port, .. } = *address else { return Ok(None) };
         if !server.is_stricter_than_sqlx() {
             return Ok(None);
@@ -87,7 +116,9 @@ impl PrimaryFollower {
 
     /// Returns `true` if the store has had to replace its connections since `primary` was located, or has failed to.
     pub fn has_lost(&self, primary: &LocatedPrimary) -> bool {
-        !self.0.is_current(&primary.session) || primary.failed_connects != self.0.failed_connects()
+        primary.generation != self.0.generation()
+            || primary.failed_connects != self.0.failed_connects()
+            || (primary.is_read_only && !self.0.is_read_only())
     }
 
     /// Completes when a standby has been promoted after this call.

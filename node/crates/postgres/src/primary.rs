@@ -124,6 +124,10 @@ impl Primary {
         &self.hosts.server
     }
 
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(SeqCst)
+    }
+
     pub(crate) fn promotions(&self) -> watch::Receiver<Option<Timeline>> {
         self.hosts.latest.subscribe()
     }

@@ -1,7 +1,9 @@
 //! Runs statements on a single PostgreSQL connection, and classifies their errors.
 
 use std::{
+    error::Error as _,
     future::poll_fn,
+    io,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::SeqCst},
@@ -37,6 +39,8 @@ pub(crate) struct PgSession {
     /// Whether the server gave up waiting for a synchronous standby. When that happens, PostgreSQL emits a warning but
     /// still reports success.
     is_unreplicated: Arc<AtomicBool>,
+    /// Whether the network has ended the connection, as opposed to the server or a proxy.
+    is_dropped: Arc<AtomicBool>,
     /// Closes the socket when cancelled. Dropping the client would wait for the outstanding responses first.
     closed: CancellationToken,
 }
@@ -68,11 +72,17 @@ impl PgSession {
         let is_unreplicated = Arc::new(AtomicBool::new(false));
         let warned = Arc::clone(&is_unreplicated);
         // The connection yields a notice before the result that follows it, so the flag is always set in time.
+        let is_dropped = Arc::new(AtomicBool::new(false));
+        let dropped = Arc::clone(&is_dropped);
         let drive = async move {
-            while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
-                // Match on the source file, because the message is localized and the code is a generic warning.
-                if matches!(message, AsyncMessage::Notice(notice) if notice.file() == Some("syncrep.c")) {
-                    warned.store(true, SeqCst);
+            while let Some(message) = poll_fn(|cx| connection.poll_message(cx)).await {
+                match message {
+                    // Match on the source file, because the message is localized and the code is a generic warning.
+                    Ok(AsyncMessage::Notice(notice)) if notice.file() == Some("syncrep.c") => {
+                        warned.store(true, SeqCst)
+                    }
+                    Ok(_) => {}
+                    Err(error) => return dropped.store(is_network_failure(&error), SeqCst),
                 }
             }
         };
@@ -80,8 +90,16 @@ impl PgSession {
         let closed = CancellationToken::new();
         Handle::current().spawn(closed.clone().run_until_cancelled_owned(drive));
         let address = address.clone();
-        let mut session =
-            Self { client, address, timeline: None, is_read_only: false, generation: 0, is_unreplicated, closed };
+        let mut session = Self {
+            client,
+            address,
+            timeline: None,
+            is_read_only: false,
+            generation: 0,
+            is_unreplicated,
+            is_dropped,
+            closed,
+        };
         session.inspect().await?;
         Ok(session)
     }
@@ -108,6 +126,15 @@ impl PgSession {
 
     pub(crate) fn is_closed(&self) -> bool {
         self.closed.is_cancelled() || self.client.is_closed()
+    }
+
+    pub(crate) fn is_dropped(&self) -> bool {
+        self.is_dropped.load(SeqCst)
+    }
+
+    /// Makes a round trip, however long that takes. This method is cancel safe.
+    pub(crate) async fn ping(&self) -> Result<(), StoreError> {
+        self.client.batch_execute("").await.map_err(|error| classify(&error))
     }
 
     fn close_on_drop(&self) -> DropGuard {
@@ -148,6 +175,12 @@ async fn connect_off_workers(server: &PgServer, address: &PgAddress) -> Result<P
     let _guard = abandoned.clone().drop_guard();
     let connected = disk::blocking(move || runtime.block_on(abandoned.run_until_cancelled(server.connect(&address))));
     connected.await?.expect("the attempt is only abandoned when this future is dropped")
+}
+
+/// Returns `true` if the keepalive probes of a connection have gone unanswered, or have been met with a reset.
+fn is_network_failure(error: &tokio_postgres::Error) -> bool {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+    cause.is_some_and(|cause| cause.kind() != io::ErrorKind::UnexpectedEof)
 }
 
 fn classify(error: &tokio_postgres::Error) -> StoreError {

@@ -8,7 +8,13 @@ use std::time::Duration;
 use sqlx::Connection as _;
 use tokio::time::timeout;
 
-use crate::{Tx, commit::LastStatement, permits::DeliveryPermit, session_tag::SessionTag, tx::ROLLBACK_TIMEOUT};
+use crate::{
+    Tx,
+    commit::LastStatement,
+    permits::DeliveryPermit,
+    session_tag::{SessionTag, Signal},
+    tx::ROLLBACK_TIMEOUT,
+};
 
 /// How long a statement can continue before it is worth a new connection to cancel it.
 const GRACE_PERIOD: Duration = Duration::from_millis(250);
@@ -27,18 +33,25 @@ impl AttemptTx {
 
     /// Commits, unless the statement `last` fails.
     pub(crate) async fn commit_after(mut self, last: LastStatement) -> Result<(), sqlx::Error> {
-        let (tx, _, _permit) = self.0.take().expect("the transaction is only taken at the end");
-        tx.commit_after(Some(last)).await
+        let (tx, tag, _permit) = self.0.take().expect("the transaction is only taken at the end");
+        let runtime = tx.runtime().clone();
+        let result = tx.commit_after(Some(last)).await;
+        // If the commit has never reached the server, the session's locks would hold up the next attempt.
+        if matches!(result, Err(sqlx::Error::Io(_))) {
+            runtime.spawn(async move { tag.interrupt(&[Signal::EndTransaction]).await });
+        }
+        result
     }
 }
 
 impl Drop for AttemptTx {
     fn drop(&mut self) {
         let Some((tx, tag, permit)) = self.0.take() else { return };
-        let (mut transaction, runtime) = tx.abandon();
+        let runtime = tx.runtime().clone();
+        let mut transaction = tx.abandon();
         runtime.spawn(async move {
             if timeout(GRACE_PERIOD, transaction.ping()).await.is_err() {
-                tag.interrupt().await;
+                tag.interrupt(&[Signal::CancelStatement, Signal::EndTransaction]).await;
             }
             let rollback = async {
                 // This is where the error of a cancelled statement arrives.

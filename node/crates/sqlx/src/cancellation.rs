@@ -9,7 +9,7 @@ use outpost_migrate::text::{literal, run, server_error};
 use sqlx::{Connection as _, PgConnection, PgPool, Postgres, Row as _, pool::PoolConnection};
 use tokio::{runtime::Handle, time::timeout};
 
-use crate::session_tag::SessionTag;
+use crate::session_tag::{SessionTag, Signal};
 
 /// How long a query can continue after its future has been dropped. It may commit in that time.
 const ABANDONED_QUERY_TIMEOUT: Duration = Duration::from_millis(50);
@@ -20,11 +20,11 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Makes the server notice a closed connection during a query, and cancel that.
 const WATCH_CLIENT: &str = "SELECT set_config('client_connection_check_interval', '50ms', false) \
-    WHERE current_setting('client_connection_check_interval', true) = '0'";
+    WHERE current_setting('client_connection_check_interval', true)::interval NOT BETWEEN '1ms' AND '50ms'";
 /// Returns a row if [`WATCH_CLIENT`] has worked, and the session is ours alone. A pooler applies the parameters of its
 /// client with `SET`, which gives them another source.
 const IS_WATCHED: &str = "SELECT FROM pg_settings WHERE name = 'DateStyle' AND source = 'client' \
-    AND current_setting('client_connection_check_interval', true) <> '0'";
+    AND current_setting('client_connection_check_interval', true)::interval BETWEEN '1ms' AND '50ms'";
 
 /// Prepares a new connection of our own pool.
 pub(crate) async fn watch_client(connection: &mut PgConnection) -> sqlx::Result<()> {
@@ -87,14 +87,16 @@ impl Drop for TaggedConnection {
 impl TaggedSession {
     async fn release(mut self) {
         if matches!(finish_query(&mut self.connection).await, Ok(false)) {
-            self.tag.interrupt().await;
-        } else if let Some(name) = &self.own_name {
+            // The signal could otherwise hit the connection's next query. A full pooler also needs the room.
+            drop(self.connection.detach());
+            return self.tag.interrupt(&[Signal::CancelStatement]).await;
+        }
+        if let Some(name) = &self.own_name {
             let restore = format!("SET application_name = {}", literal(name));
             if let Ok(Ok(_)) = timeout(RESTORE_TIMEOUT, run(&mut self.connection, &restore)).await {
                 return;
             }
         }
-        // After a cancellation, the signal could also hit the connection's next query.
         self.connection.close_on_drop();
     }
 }

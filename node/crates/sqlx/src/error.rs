@@ -25,7 +25,7 @@ pub enum DatabaseError {
     )]
     OtherDatabase { pool: String, store: String },
     #[error(
-        "the connection pooler at {0} doesn't support prepared statements, which sqlx needs; use PgBouncer 1.21 or later \
+        "the connection pooler at {0} doesn't support prepared statements, which sqlx needs; use PgBouncer 1.22 or later \
          with `max_prepared_statements` above 0, or its session mode, or connect to PostgreSQL directly"
     )]
     Pooler(String),

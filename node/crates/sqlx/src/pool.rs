@@ -13,7 +13,7 @@ use outpost_postgres::{LocatedPrimary, PrimaryFollower};
 use parking_lot::Mutex;
 use sqlx::{
     ConnectOptions as _, Connection as _, PgConnection, PgPool,
-    pool::PoolConnectionMetadata,
+    pool::{PoolConnection, PoolConnectionMetadata},
     postgres::{PgConnectOptions, PgPoolOptions, PgSslMode},
 };
 use tokio::time::{Instant, timeout};
@@ -68,9 +68,13 @@ impl PoolChain {
 
     /// Continues with `pool`, and with new permits for deliveries.
     pub(crate) fn replace(&self, pool: PgPool) {
-        let Self { permits, next, .. } = self.last();
-        next.get_or_init(|| Box::new(Self::new(pool)));
-        permits.close();
+        let former = self.last();
+        former.next.get_or_init(|| Box::new(Self::new(pool)));
+        former.permits.close();
+        // These would stay open until their idle timeout, and may never respond again.
+        for _ in 0..former.pool.num_idle() {
+            drop(former.pool.try_acquire().map(PoolConnection::detach));
+        }
     }
 }
 
@@ -149,12 +153,14 @@ impl PoolTarget {
     }
 
     async fn find_primary(&mut self) -> Result<&LocatedPrimary, DatabaseError> {
+        let follower = &self.state.follower;
         if self.is_lost {
-            let found = self.state.follower.locate().await?;
-            self.has_failed_over |= self.primary.is_cut_off(&found).await;
+            let found = follower.locate().await?;
+            self.has_failed_over |= follower.is_cut_off(&self.primary, &found).await?;
             self.primary = found;
             self.is_lost = false;
         }
+        follower.keep_sentinel(&mut self.primary).await?;
         Ok(&self.primary)
     }
 

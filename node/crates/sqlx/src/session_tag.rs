@@ -1,4 +1,4 @@
-//! Cancels the statement of a session, for which sqlx has no method.
+//! Cancels the statement of a session or ends its transaction, for which sqlx has no method.
 //!
 //! We find the session by an `application_name` that no other has. That also works behind a pooler.
 
@@ -9,6 +9,15 @@ use sqlx::{ConnectOptions as _, Connection as _, postgres::PgConnectOptions};
 use tokio::time::timeout;
 
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A way to stop a session, which has no effect if that is in another state.
+#[derive(Clone, Copy)]
+pub(crate) enum Signal {
+    CancelStatement,
+    /// Ends a session that is waiting for us in a transaction. If its connection is broken, the server may not notice that
+    /// for hours.
+    EndTransaction,
+}
 
 /// Identifies the session of one transaction or query.
 pub(crate) struct SessionTag {
@@ -21,33 +30,37 @@ impl SessionTag {
         Self { options, id: rand::random() }
     }
 
-    /// Returns the `application_name` as an SQL literal. The server truncates a name to 63 bytes.
+    /// Returns the `application_name` as an SQL literal. The server escapes what isn't ASCII, and keeps 63 bytes.
     pub(crate) fn literal(&self) -> String {
         let name = self.options.get_application_name().unwrap_or("outpost");
-        let name = &name[..name.floor_char_boundary(40)];
+        let name: String = name.chars().filter(|it| matches!(it, ' '..='~')).take(40).collect();
         literal(&format!("{name} {:016x}", self.id))
     }
 
-    /// Stops the work of a session that doesn't respond, and releases its locks.
-    pub(crate) async fn interrupt(&self) {
-        match timeout(CANCEL_TIMEOUT, self.signal()).await {
+    /// Sends signals to the session, and logs it if that fails.
+    pub(crate) async fn interrupt(&self, signals: &[Signal]) {
+        match timeout(CANCEL_TIMEOUT, self.send(signals)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(%error, "failed to cancel an abandoned query"),
             Err(_) => tracing::warn!("failed to cancel an abandoned query, because the server does not respond"),
         }
     }
 
-    async fn signal(&self) -> Result<(), sqlx::Error> {
+    async fn send(&self, signals: &[Signal]) -> Result<(), sqlx::Error> {
+        let mut script = "BEGIN; SET LOCAL ROLE NONE;".to_owned();
+        for signal in signals {
+            let (function, state) = match signal {
+                Signal::CancelStatement => ("pg_cancel_backend", "NOT LIKE 'idle%'"),
+                Signal::EndTransaction => ("pg_terminate_backend", "LIKE 'idle in %'"),
+            };
+            script += &format!(
+                "SELECT {function}(pid) FROM pg_stat_activity WHERE state {state} AND application_name LIKE '% {:016x}';",
+                self.id
+            );
+        }
         // The pool may have no connection to spare.
         let mut connection = self.options.connect().await?;
-        // If the session is waiting for us, its connection is broken, and the server may not notice for hours.
-        let signal = format!(
-            "BEGIN; SET LOCAL ROLE NONE; \
-             SELECT CASE WHEN state LIKE 'idle in %' THEN pg_terminate_backend(pid) ELSE pg_cancel_backend(pid) END \
-             FROM pg_stat_activity WHERE application_name LIKE '% {:016x}'; COMMIT",
-            self.id
-        );
-        run(&mut connection, &signal).await?;
+        run(&mut connection, &(script + "COMMIT")).await?;
         connection.close().await
     }
 }

@@ -157,9 +157,14 @@ impl Tx {
         Failover(self.environment.replacements.subscribe())
     }
 
-    /// Discards the messages, and returns the transaction along with a runtime on which to roll it back.
-    pub(crate) fn abandon(self) -> (Transaction<'static, Postgres>, Handle) {
-        (self.transaction, self.environment.runtime.clone())
+    /// Returns a runtime on which to clean up after the transaction.
+    pub(crate) fn runtime(&self) -> &Handle {
+        &self.environment.runtime
+    }
+
+    /// Discards the messages, and returns the transaction.
+    pub(crate) fn abandon(self) -> Transaction<'static, Postgres> {
+        self.transaction
     }
 
     /// Commits, unless the statement `last` fails.
