@@ -58,6 +58,10 @@ for flags in --entities --proto ""; do
   cargo fmt --check
   cargo test --quiet
 done
+if cargo tree --prefix none | grep '^outpost-entity '; then exit 1; fi
+cargo build --quiet
+timeout 60 "$target/debug/generated" 2>errors || true
+grep -F 'set `DATABASE_URL`' errors || { cat errors; exit 1; }
 python3 -B "$root/tests/e2e/new_project.py"
 sed -i 's/fn site(site: Site)/fn site(site: Site, _: String)/' src/main.rs
 cargo build 2>errors || true

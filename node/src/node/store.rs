@@ -57,6 +57,11 @@ impl StorageBackends {
         if url.is_empty() || (is_implicit && !is_needed) {
             url = store_url::IN_MEMORY;
         }
+        // Without this, a program that lacks the `sqlite` feature would be told to enable it.
+        #[cfg(feature = "sqlx")]
+        if app.uses_db() && url.starts_with("sqlite:") {
+            app.require_postgres(None, settings)?;
+        }
         let located = store_url::locate(url, configuration).map_err(|error| StartError::Store(error.to_string()))?;
         #[cfg(feature = "sqlx")]
         let follower = app.uses_db().then(|| app.require_postgres(located.follower, settings)).transpose()?;

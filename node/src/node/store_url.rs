@@ -24,7 +24,9 @@ pub(super) enum LocationError {
     #[error(transparent)]
     InvalidPostgresUrl(#[from] outpost_postgres::UrlError),
     #[cfg(not(feature = "sqlite"))]
-    #[error("SQLite support is disabled; enable the `sqlite` feature of `outpost-rs`, or use a PostgreSQL database")]
+    #[error(
+        "SQLite support is disabled; enable the `sqlite` feature of `outpost-rs`, or set `store.url` to a PostgreSQL database"
+    )]
     SqliteDisabled,
     #[cfg(not(feature = "postgres"))]
     #[error("PostgreSQL support is disabled; enable the `postgres` feature of `outpost-rs`")]
