@@ -160,11 +160,12 @@ pub use outpost_call::routing::{channel::Channel, handle::Handle, stream::Stream
 pub use outpost_core::config::{ConfigSources, Secret};
 #[cfg(feature = "entities")]
 pub use outpost_entity::{
-    AsComponent, Collection, CollectionValue, Component, DeletionProgress, DetachedEntity, Entity, EntityState, Index,
-    IndexValue, Page, PrefixDeleter, Queries, Query, Versions, WithServices,
+    AsComponent, Collection, CollectionValue, Component, DetachedEntity, Entity, EntityState, Index, IndexValue, Page,
+    Queries, Query, Versions, WithServices,
 };
 pub use outpost_jobs::{
     call::Call,
+    deletion::{DeletionProgress, PrefixDeleter},
     delivery::outcome::Outcome,
     description::{Job, JobAttempt, JobId},
     job_queue::JobQueue,

@@ -1,15 +1,14 @@
 //! Lists a module's stored entities and deliveries for the admin API.
 
 mod browser;
-mod prefixes;
 
 use std::sync::Arc;
 
 use outpost_call::host::{
     deliveries::DeliverySelector,
-    entity_admin::{DataBrowser, PrefixAdmin, PrefixScope, StoreAdmin},
+    entity_admin::{DataBrowser, StoreAdmin},
 };
-use outpost_core::{BoxError, machine::ClusterClock};
+use outpost_core::BoxError;
 use outpost_module::data::CollectionDefinition;
 use outpost_proto::{
     admin::v1::{DeliveriesResponse, Delivery, EntitiesRequest, EntitiesResponse, StoredCollection, StoredEntity},
@@ -26,9 +25,10 @@ use outpost_store::{
 };
 use prost::Message as _;
 
-use self::{browser::ModelBrowser, prefixes::StorePrefixes};
-use crate::delivery::reminders::reminder::SavedReminders;
-use crate::{metadata::EntityMetadata, model::EntityModel, query::value_text};
+use self::browser::ModelBrowser;
+use crate::{
+    delivery::reminders::reminder::SavedReminders, metadata::EntityMetadata, model::EntityModel, query::value_text,
+};
 
 /// Maximum number of entities returned per page.
 const MAX_PAGE: usize = 1000;
@@ -169,10 +169,6 @@ impl StoreAdmin for StoreCatalog {
 
     fn has_delete_hook(&self) -> bool {
         self.browser.as_ref().is_some_and(|ModelBrowser(model)| model.has_delete_hook())
-    }
-
-    fn prefixes(&self, scope: PrefixScope, clock: ClusterClock) -> Box<dyn PrefixAdmin> {
-        Box::new(StorePrefixes::new(&self.store, scope, clock))
     }
 
     async fn deliveries(&self, selection: &DeliverySelector, limit: usize) -> Result<DeliveriesResponse, BoxError> {

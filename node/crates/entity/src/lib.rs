@@ -45,7 +45,6 @@ mod value;
 mod versions;
 
 pub use catalog::StoreCatalog;
-pub use deletion::deleter::{DeletionProgress, PrefixDeleter};
 pub use delivery::{events::start_dispatcher, sample::stored_reminders};
 pub use entities::KeyedService;
 pub use model::{DurableModule, ProgramModels};

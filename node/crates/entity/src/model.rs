@@ -10,6 +10,7 @@ use std::{
 
 use outpost_call::context::panics::panic_text;
 use outpost_core::{debug_fields, machine::disk};
+use outpost_jobs::deletion::PrefixScope;
 use outpost_module::{
     broadcast::hub::BroadcastHub,
     data::{CollectionDefinition, DataOptions, DeleteHook, IndexDefinition},
@@ -239,16 +240,24 @@ impl ProgramModels {
         self.0.iter().find(|model| *model.module == *module)
     }
 
+    /// Returns the modules whose entities a deleted prefix applies to.
+    pub fn prefix_scope(&self) -> PrefixScope {
+        let mut scope = PrefixScope::default();
+        for model in &self.0 {
+            scope.add(&model.module, model.has_delete_hook());
+        }
+        scope
+    }
+
     /// Returns the models that `module` may use.
     pub fn visible_to(&self, module: &str, program: &[DurableModule<'_>]) -> VisibleModels {
         let own = self.get(module).cloned();
-        let mut visible = VisibleModels { readable: own.iter().cloned().collect(), own, deletable: Vec::new() };
+        let mut visible = VisibleModels { readable: own.iter().cloned().collect(), own };
         for other in program {
             let Some(model) = self.get(other.name) else { continue };
             if other.data.readers.iter().any(|reader| reader == module) {
                 visible.readable.push(Arc::clone(model));
             }
-            visible.deletable.push(Arc::clone(model));
         }
         visible
     }
@@ -260,8 +269,6 @@ pub struct VisibleModels {
     pub(crate) own: Option<Arc<EntityModel>>,
     /// The models that the module may query, starting with its own.
     readable: Vec<Arc<EntityModel>>,
-    /// The models that deleting a prefix applies to.
-    pub(crate) deletable: Vec<Arc<EntityModel>>,
 }
 
 impl VisibleModels {

@@ -32,7 +32,7 @@ const MAX_TRACE_HEADER_LEN: usize = 512;
 /// name the type of a call.
 ///
 /// Pass a `Call` to [`Outbox::send`](crate::outbox::Outbox::send), [`JobQueue::enqueue`](crate::job_queue::JobQueue::enqueue) or
-/// [`Entity::remind`](outpost_entity::Entity::remind). With any of them, [`after`](Call::after) or [`at`](Call::at) makes it run
+/// `Entity::remind`. With any of them, [`after`](Call::after) or [`at`](Call::at) makes it run
 /// later. A reminder can also repeat, with [`every`](Call::every) or [`cron`](Call::cron).
 ///
 /// The current trace context is captured when the call is constructed, and is propagated when it is delivered.
@@ -222,7 +222,7 @@ impl<Req, Res, const METHOD: u32> Call<Req, Res, METHOD> {
     /// Delays the first attempt by `time`, counted from when the call is stored.
     ///
     /// A delayed one-way call is [unordered](Call::unordered). To be able to cancel it, enqueue it as a
-    /// [job](crate::job_queue::JobQueue) or set a [reminder](outpost_entity::Entity::remind) instead.
+    /// [job](crate::job_queue::JobQueue) or set a [reminder](crate::reminder::Reminder) instead.
     pub fn after(mut self, time: Duration) -> Self {
         self.options.start = Some(Moment::After(time));
         self
@@ -278,7 +278,7 @@ impl<Req, Res, const METHOD: u32> Call<Req, Res, METHOD> {
         self.options.reply_to
     }
 
-    /// Returns the ID of the job that this cancels, if it was added to [`Entity::sent`](outpost_entity::Entity::sent) by
+    /// Returns the ID of the job that this cancels, if it was added to `Entity::sent` by
     /// [`JobQueue::cancel_in`](crate::job_queue::JobQueue::cancel_in).
     #[must_use]
     pub fn cancelled_job(&self) -> Option<&JobId> {

@@ -77,7 +77,7 @@ struct NodeJobs {
 impl<R: Receivers> JobQueue<R> {
     /// Creates a queue that is not connected to a node, for use in unit tests.
     ///
-    /// Jobs are never run, deduplicated or found, but can be inspected with [`JobQueue::enqueued`] or [`Entity::sent`](outpost_entity::Entity::sent).
+    /// Jobs are never run, deduplicated or found, but can be inspected with [`JobQueue::enqueued`] or `Entity::sent`.
     #[must_use]
     pub fn detached() -> Self {
         Self(Destination::Detached(Arc::default()), PhantomData)
@@ -103,7 +103,7 @@ impl<R: Receivers> JobQueue<R> {
     /// - `RESOURCE_EXHAUSTED` if the method's backlog is full (`delivery.max_backlog`).
     /// - `PERMISSION_DENIED` if the module is not allowed to call the method.
     /// - `INVALID_ARGUMENT` if the request exceeds 256 KiB, or the receiver's key is empty or longer than 1,024 bytes.
-    /// - `NOT_FOUND` if the job's key starts with a [deleted prefix](outpost_entity::PrefixDeleter).
+    /// - `NOT_FOUND` if the job's key starts with a [deleted prefix](crate::deletion::PrefixDeleter).
     /// - `FAILED_PRECONDITION` if the call has a [reply method](Call::reply_to), which requires an entity.
     ///
     /// # Cancel safety
@@ -124,7 +124,7 @@ impl<R: Receivers> JobQueue<R> {
     /// Stores a job with the given ID, unless that is in use. Returns `true` if the job was stored.
     ///
     /// An ID is in use until its job has finished and the queue's [retention](Queue::retention) has passed. Deleting a
-    /// [key prefix](outpost_entity::PrefixDeleter) also deletes the jobs whose IDs start with it.
+    /// [key prefix](crate::deletion::PrefixDeleter) also deletes the jobs whose IDs start with it.
     ///
     /// # Errors
     ///

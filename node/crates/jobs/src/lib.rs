@@ -48,6 +48,7 @@
 pub mod call;
 pub mod cancellation;
 pub mod cron;
+pub mod deletion;
 pub mod delivery;
 pub mod description;
 pub mod job_queue;

@@ -88,7 +88,7 @@ struct OutboxInner {
 impl<R> Outbox<R> {
     /// Creates an outbox that is not connected to a node, for use in unit tests.
     ///
-    /// Calls are never delivered, but can be inspected with [`Entity::sent`](outpost_entity::Entity::sent).
+    /// Calls are never delivered, but can be inspected with `Entity::sent`.
     #[must_use]
     pub fn detached() -> Self {
         Self(None, PhantomData)
@@ -254,7 +254,7 @@ pub struct Topic<M> {
 impl<M: Event> Topic<M> {
     /// Creates a topic that is not connected to a node, for use in unit tests.
     ///
-    /// Each published event appears in [`Entity::sent`](outpost_entity::Entity::sent) as a call whose method is the event's name.
+    /// Each published event appears in `Entity::sent` as a call whose method is the event's name.
     #[must_use]
     pub fn detached() -> Self {
         Self { outbox: Outbox::detached(), subscribers: [M::event_name()].into(), _events: PhantomData }

@@ -41,6 +41,7 @@ impl ProgramEntities {
         for runtime in runtimes {
             let name = runtime.supervisor.module().clone();
             runtime.shared.insert(Arc::new(self.0.visible_to(name.as_str(), &durable)));
+            runtime.shared.insert(Arc::new(self.0.prefix_scope()));
             // The hub must not be kept alive by a module that its subscribers may refer to.
             let hub = Arc::downgrade(hub);
             let changes = EntityChanges(Arc::new(move |key| match hub.upgrade() {

@@ -102,6 +102,8 @@ pub(crate) enum AdminError {
         "this node stores no entities; connect to a node that does, or build the program with the `entities` feature"
     )]
     NoStore,
+    #[error("this node is still starting; try again, or connect to a different node")]
+    Starting,
     #[error("request timed out after {0:?}; run `outpost status` to check the store and the cluster")]
     StoreTimeout(Duration),
     #[error("{0}")]
@@ -253,9 +255,11 @@ impl From<AdminError> for Status {
                 | OperatorDenial::Module { .. }
                 | OperatorDenial::ClusterWide { .. } => Code::PermissionDenied,
             },
-            AdminError::Store(_) | AdminError::NoStore | AdminError::StoreTimeout(_) | AdminError::Propose(_) => {
-                Code::Unavailable
-            }
+            AdminError::Store(_)
+            | AdminError::NoStore
+            | AdminError::Starting
+            | AdminError::StoreTimeout(_)
+            | AdminError::Propose(_) => Code::Unavailable,
         };
         Status::new(code, error.to_string())
     }

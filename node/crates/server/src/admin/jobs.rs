@@ -31,8 +31,8 @@ fn module_of(job: &Job) -> ModuleName {
 }
 
 impl AdminService {
-    fn runner(&self) -> Result<&JobRunner, AdminError> {
-        self.node_info.jobs.get().map(AsRef::as_ref).ok_or(AdminError::NoStore)
+    pub(super) fn runner(&self) -> Result<&JobRunner, AdminError> {
+        self.node_info.jobs.get().map(AsRef::as_ref).ok_or(AdminError::Starting)
     }
 
     async fn find_job(&self, operator: &Operator, id: &str) -> Result<Job, AdminError> {

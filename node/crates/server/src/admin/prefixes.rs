@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use outpost_call::host::entity_admin::{PrefixAdmin, PrefixScope};
+use outpost_jobs::deletion::{PrefixScope, admin::StorePrefixes};
 use outpost_placement::Notice;
 use outpost_proto::{
     admin::v1::{DeletionsRequest, DeletionsResponse, PrefixRequest, PrefixResponse},
@@ -61,20 +61,14 @@ impl AdminService {
     }
 
     /// Returns access to the prefixes of `modules` and, if `is_cluster_wide` is set, of modules that aren't running.
-    fn prefixes(
-        &self,
-        modules: &BTreeSet<ModuleName>,
-        is_cluster_wide: bool,
-    ) -> Result<Box<dyn PrefixAdmin>, AdminError> {
-        // All catalogs share the node's store, so any of them will do.
-        let catalog = self.node_info.modules.iter().find_map(|module| module.catalog.as_deref());
+    fn prefixes(&self, modules: &BTreeSet<ModuleName>, is_cluster_wide: bool) -> Result<StorePrefixes, AdminError> {
         let mut scope =
             PrefixScope { cluster: is_cluster_wide.then(|| self.view.log.state()), ..PrefixScope::default() };
         for module in modules.iter().map(ModuleName::as_str) {
             scope.add(module, self.node_info.catalog(module).is_some_and(|catalog| catalog.has_delete_hook()));
         }
         let clock = self.view.log.clock().clone();
-        Ok(catalog.ok_or(AdminError::NoStore)?.prefixes(scope, clock))
+        Ok(StorePrefixes::new(&self.runner()?.store, scope, clock))
     }
 
     pub(super) async fn start_deletion(

@@ -7,25 +7,24 @@ use std::{
 };
 
 use futures_util::future::try_join_all;
-use outpost_call::host::entity_admin::{PrefixAdmin, PrefixScope};
 use outpost_core::machine::ClusterClock;
 use outpost_proto::admin::v1::{DeletionsResponse, PrefixDeletion};
 use outpost_store::node_store::NodeStore;
 use tonic::{Code, Status};
 
-use crate::deletion::deleter::{self, PrefixDeleter};
+use super::{PrefixDeleter, PrefixScope};
 
 /// Number of unfinished deletions whose progress is read concurrently.
 const CONCURRENT_READS: usize = 8;
 
 #[derive(Debug)]
-pub(super) struct StorePrefixes {
+pub struct StorePrefixes {
     store: Arc<NodeStore>,
     deleter: PrefixDeleter,
 }
 
 impl StorePrefixes {
-    pub(super) fn new(store: &Arc<NodeStore>, scope: PrefixScope, clock: ClusterClock) -> Self {
+    pub fn new(store: &Arc<NodeStore>, scope: PrefixScope, clock: ClusterClock) -> Self {
         let deleter = PrefixDeleter::new(Some(Arc::clone(store)), scope, clock);
         Self { store: Arc::clone(store), deleter }
     }
@@ -68,23 +67,20 @@ impl StorePrefixes {
             Err(status) => Err(status),
         }
     }
-}
 
-#[async_trait::async_trait]
-impl PrefixAdmin for StorePrefixes {
-    fn check(&self, prefix: &[u8]) -> Result<(), Status> {
-        deleter::checked(prefix).map(drop)
+    pub fn check(&self, prefix: &[u8]) -> Result<(), Status> {
+        super::checked(prefix).map(drop)
     }
 
-    async fn delete(&self, prefix: &[u8]) -> Result<(), Status> {
+    pub async fn delete(&self, prefix: &[u8]) -> Result<(), Status> {
         self.deleter.delete(prefix).await
     }
 
-    async fn release(&self, prefix: &[u8]) -> Result<(), Status> {
+    pub async fn release(&self, prefix: &[u8]) -> Result<(), Status> {
         self.deleter.release(prefix).await
     }
 
-    async fn list(&self, prefix: Option<&[u8]>, limit: usize) -> Result<DeletionsResponse, Status> {
+    pub async fn list(&self, prefix: Option<&[u8]>, limit: usize) -> Result<DeletionsResponse, Status> {
         let refreshed = self.store.refresh_tombstones().await;
         refreshed.map_err(|error| Status::unavailable(format!("failed to read from the store: {error}")))?;
         let mut modules = self.deleter.all_modules().await?;

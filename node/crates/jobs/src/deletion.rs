@@ -1,11 +1,13 @@
-//! The [`PrefixDeleter`] factory parameter.
+//! The [`PrefixDeleter`] factory parameter, which records that the jobs and entities of a tenant are to be deleted.
+
+pub mod admin;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use outpost_call::{context::chain, host::entity_admin::PrefixScope};
+use outpost_call::context::chain;
 use outpost_core::machine::ClusterClock;
-use outpost_jobs::runner::JobRunner;
 use outpost_module::{FactoryInputs, Parameter, Requirements};
+use outpost_placement::State;
 use outpost_proto::{
     delivery::JOBS_MODULE,
     shard::{AsKey, HashRange, Key, MAX_KEY},
@@ -15,10 +17,10 @@ use outpost_store::{
     node_store::NodeStore,
     tombstones::{Deletion, DeletionMode, covered_hashes, is_separator},
 };
-use tokio::time::timeout;
+use tokio::{sync::watch, time::timeout};
 use tonic::Status;
 
-use crate::model::VisibleModels;
+use crate::runner::JobRunner;
 
 /// Interval at which [`PrefixDeleter::wait`] checks the store.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -33,7 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// such as refunds, use `Module::on_delete`. A deletion runs in the background, and continues
 /// after moves and crashes.
 ///
-/// It also removes the jobs whose ID, [queue key](outpost_jobs::queue::Queue::key) or receiving entity has the prefix,
+/// It also removes the jobs whose ID, [queue key](crate::queue::Queue::key) or receiving entity has the prefix,
 /// along with their output, and cancels those that are running.
 ///
 /// Within about a second, the prefix is *blocked*: calls to its keys fail with `NOT_FOUND`, and events and one-way calls
@@ -68,6 +70,26 @@ pub struct DeletionProgress {
     pub pending_modules: Vec<String>,
     /// The share of shards that have finished, from 0 to 100.
     pub percent: u32,
+}
+
+/// The modules that a deletion applies to.
+#[derive(Debug, Clone, Default)]
+pub struct PrefixScope {
+    /// Durable modules that the cluster is running.
+    pub modules: BTreeSet<String>,
+    /// The modules that have an `on_delete` hook in this node's version.
+    pub with_hooks: BTreeSet<String>,
+    /// The state of the cluster, if the deletion also applies to all other modules that it has had or will have.
+    pub cluster: Option<watch::Receiver<Arc<State>>>,
+}
+
+impl PrefixScope {
+    pub fn add(&mut self, module: &str, has_delete_hook: bool) {
+        self.modules.insert(module.to_owned());
+        if has_delete_hook {
+            self.with_hooks.insert(module.to_owned());
+        }
+    }
 }
 
 impl DeletionProgress {
@@ -301,17 +323,14 @@ impl Parameter for PrefixDeleter {
     fn declare(_: &mut Requirements) {}
 
     fn take(inputs: &mut FactoryInputs) -> Self {
-        let models = inputs.context.shared.get::<VisibleModels>().unwrap_or_default();
-        let mut store = models.deletable.first().map(|model| Arc::clone(&model.store));
-        let mut scope = PrefixScope { cluster: Some(inputs.context.ownership.states()), ..PrefixScope::default() };
-        for model in &models.deletable {
-            scope.add(&model.module, model.has_delete_hook());
-        }
+        let durable = inputs.context.shared.get::<PrefixScope>().unwrap_or_default();
+        let mut scope =
+            PrefixScope { cluster: Some(inputs.context.ownership.states()), ..PrefixScope::clone(&durable) };
         let jobs = JobRunner::of(&inputs.context);
         if jobs.has_method_jobs {
-            store = Some(Arc::clone(&jobs.store));
             scope.add(JOBS_MODULE, false);
         }
+        let store = (!scope.modules.is_empty()).then(|| Arc::clone(&jobs.store));
         Self::new(store, scope, inputs.context.clock.clone())
     }
 }
