@@ -21,10 +21,14 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Makes the server notice a closed connection during a query, and cancel that.
 const WATCH_CLIENT: &str = "SELECT set_config('client_connection_check_interval', '50ms', false) \
     WHERE current_setting('client_connection_check_interval', true)::interval NOT BETWEEN '1ms' AND '50ms'";
-/// Returns a row if [`WATCH_CLIENT`] has worked, and the session is ours alone. A pooler applies the parameters of its
-/// client with `SET`, which gives them another source.
-const IS_WATCHED: &str = "SELECT FROM pg_settings WHERE name = 'DateStyle' AND source = 'client' \
-    AND current_setting('client_connection_check_interval', true)::interval BETWEEN '1ms' AND '50ms'";
+/// Returns a row if [`WATCH_CLIENT`] has worked, and the session is ours alone.
+///
+/// A pooler applies the parameters of its client with `SET`, which gives them another source. If a session has begun with
+/// a longer interval, its first check is still that far away.
+const IS_WATCHED: &str = "SELECT FROM pg_settings WHERE name = 'DateStyle' AND source = 'client' AND ( \
+        SELECT setting::int BETWEEN 1 AND 50 AND reset_val::int <= 50 FROM pg_settings \
+        WHERE name = 'client_connection_check_interval' \
+    )";
 
 /// Prepares a new connection of our own pool.
 pub(crate) async fn watch_client(connection: &mut PgConnection) -> sqlx::Result<()> {
