@@ -6,10 +6,14 @@ which depend little on the number of cores. Downloads are not included.
 
 Then compares the rebuild after adding a method to a Rust service with that after adding one to a .proto file.
 
+With --sql, compares the default template of each checkout with that of the first one instead.
+
 examples:
   benches/build.py
   benches/build.py --checkout . --checkout ../outpost-main
   benches/build.py --cli target/debug/outpost
+  benches/build.py --sql --checkout ../outpost-main --checkout .
+  benches/build.py --sql --release postgres://localhost/empty
 """
 
 import argparse
@@ -130,6 +134,43 @@ def create_project(project, checkout, cli, *options):
     subprocess.run(command, cwd=checkout, stdout=subprocess.DEVNULL, check=True)
 
 
+def idle_memory(program: Path, url: str) -> int:
+    """Returns the resident memory of a node in bytes, ten seconds after its start."""
+    environment = dict(os.environ, DATABASE_URL=url)
+    with subprocess.Popen([program], env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as node:
+        try:
+            sys.exit(f"error: {program} has exited:\n{node.communicate(timeout=10)[1].decode()}")
+        except subprocess.TimeoutExpired:
+            kibibytes = subprocess.check_output(["ps", "-o", "rss=", "-p", str(node.pid)])
+            node.terminate()
+            return int(kibibytes) * 1024
+
+
+def measure_sql_template(project: Project, url: str | None) -> dict[str, float]:
+    subprocess.run(["cargo", "fetch", "--quiet"], cwd=project.directory, check=True)
+    seconds, packages = build(project)
+    results = {"packages": packages, "first build in s": seconds}
+    if url:
+        build(Project(project.name, project.directory, [*project.flags, "--release"]))
+        program = project.directory / "target/release" / project.directory.name
+        results["release binary in MiB"] = program.stat().st_size / 2**20
+        results["idle memory in MiB"] = idle_memory(program, url) / 2**20
+    return results
+
+
+def compare_sql_templates(checkouts: list[Path], cli: Path | None, flags: list[str], url: str | None) -> None:
+    first: dict[str, float] = {}
+    for checkout in checkouts:
+        with tempfile.TemporaryDirectory() as directory:
+            project = Project(str(checkout.resolve()), Path(directory, "cafe"), flags)
+            print(f"building {project.name}", file=sys.stderr)
+            create_project(project.directory, checkout.resolve(), cli)
+            results = measure_sql_template(project, url)
+        first = first or results
+        for name, value in results.items():
+            print(f"{project.name}: {name}: {value:.1f} ({value / first[name]:.2f}x)", flush=True)
+
+
 def print_row(project, plain):
     ratio = statistics.median(own / theirs for own, theirs in zip(project.rebuilds, plain.rebuilds))
     first_build = f"{project.first_build:.0f} s ({project.first_build / plain.first_build:.2f}x)"
@@ -143,8 +184,15 @@ def main():
     parser.add_argument("--cli", type=Path, help="`outpost` binary that creates the project (default: the checkout's)")
     parser.add_argument("--features", help="features to enable in the new project, such as outpost-rs/otlp")
     parser.add_argument("--edits", type=int, default=9, help="number of rebuilds to take the median of (default: 9)")
+    parser.add_argument("--sql", action="store_true", help="measure the default template of `outpost new`")
+    parser.add_argument("--release", metavar="URL", help="with --sql, also run a release build on this empty database")
     args = parser.parse_args()
     flags = ["--features", args.features] if args.features else []
+    if args.release and not args.sql:
+        parser.error("--release requires --sql")
+    if args.sql:
+        compare_sql_templates(args.checkout or [HERE.parent], args.cli, flags, args.release)
+        return
 
     # Build outside the checkout, so that its cargo configuration does not apply.
     with tempfile.TemporaryDirectory() as directory:
