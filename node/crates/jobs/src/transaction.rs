@@ -8,7 +8,7 @@ use crate::{
     messages::{DbTransaction, Messages},
 };
 
-/// A transaction that jobs, events and one-way calls can be committed with, which is a `Tx` or a durable [`Entity`].
+/// A transaction that jobs, events and one-way calls can be committed with, which is a `Tx` or a durable `Entity`.
 ///
 /// # Examples
 ///

@@ -43,7 +43,8 @@ use super::chunks::{SnapshotReader, SnapshotWriter};
 /// }
 /// ```
 ///
-/// If your state implements serde's traits, you can use [`SerdeState`] instead of implementing this trait yourself.
+/// If your state implements serde's traits, you can use [`SerdeState`](super::serde_state::SerdeState) instead of
+/// implementing this trait yourself.
 ///
 /// # Pre-copy
 /// Callers have to wait while the state is transferred at the end of a move. A module with a large state can shorten
