@@ -47,7 +47,7 @@ pub(super) async fn run(hub: Arc<BroadcastHub>, view: ClusterHandle, links: Arc<
 /// Makes subscribers read their state again periodically while a peer that hosts modules is unreachable. Never returns.
 async fn poll_while_cut_off(hub: &BroadcastHub, view: &ClusterHandle, modules: &[Arc<Supervisor>]) {
     hub.wanted.cancelled().await;
-    let mut polls = BTreeMap::new();
+    let mut polls: BTreeMap<NodeId, u32> = BTreeMap::new();
     loop {
         sleep(POLL_INTERVAL).await;
         let state = Arc::clone(&view.log.state().borrow());
