@@ -129,6 +129,9 @@ impl JobListing {
     fn text(&self, limit: usize, has_backlog: bool) -> String {
         let mut rows: Vec<JobRow> = self.jobs.iter().map(JobRow::of_job).collect();
         rows.extend(self.deliveries.iter().map(JobRow::of_delivery));
+        if rows.is_empty() && self.is_truncated {
+            return format!("none of the first {MAX_PAGE} jobs match; add --method or --state to search the others\n");
+        }
         if rows.is_empty() && has_backlog {
             return "calls that have no ID are only listed one by one once they have failed\n".to_owned();
         }
@@ -256,5 +259,17 @@ impl JobRow {
             dash(job.attempts.last().map_or("", |attempt| &attempt.node)),
             dash(&job.error),
         ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partial_search_does_not_claim_that_nothing_matches() {
+        let text = |is_truncated| JobListing { is_truncated, ..JobListing::default() }.text(50, false);
+        assert_eq!(text(false), "no matching jobs found\n");
+        assert!(text(true).starts_with("none of the first 1000 jobs match"), "{}", text(true));
     }
 }
