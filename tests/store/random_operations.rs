@@ -323,7 +323,7 @@ impl RandomOperations {
         Step::new(format!("retry {filter:?}"), format!("retried {count} of {ids:?}"))
     }
 
-    /// Ends the jobs that are cancelled or past their deadline, and deletes what is no longer needed.
+    /// Ends the jobs that are cancelled or past their deadline, and deletes expired rows.
     async fn sweep(&mut self) -> Step {
         let mut sweep = self.store.sweep_jobs(self.now).await.unwrap();
         sweep.expired.sort_by_key(|row| row.number);

@@ -166,7 +166,7 @@ Examples:
 pub(crate) struct JobCancelArgs {
     #[command(flatten)]
     pub(crate) target: JobChangeArgs,
-    /// Cancel all dead letters of --module. Required if there is no other filter.
+    /// Cancel all dead letters of --module. Required unless you add another filter.
     #[arg(long, conflicts_with_all = ["id", "method", "kind", "key", "name", "pending"])]
     all: bool,
     /// Also cancel matches of --method or --name that are still waiting or being retried. A call that has a reply method

@@ -1,4 +1,4 @@
-//! What a node does for the entities of its program.
+//! Selects the node's support for entities, or its stand-in without the `entities` feature.
 
 #[cfg(not(feature = "entities"))]
 mod disabled;

@@ -28,7 +28,7 @@ pub struct OutboxRoutes {
 
 /// The calls that a shard's entities have sent, and that have not been delivered yet.
 pub trait OutboxBacklog: Debug + Send + Sync {
-    /// Fails if there is no room for another call to `method`.
+    /// Fails if the backlog for `method` has reached its limit.
     fn check_backlog(&self, method: &str) -> Result<(), Status>;
 }
 

@@ -215,7 +215,7 @@ impl<T: Clone> Drop for CloseOnDrop<'_, T> {
     }
 }
 
-/// The reason a connection is no longer used for new calls.
+/// The reason why a connection stops taking new calls.
 enum RetireReason {
     /// The connection is about to expire, but can be used until its replacement is up.
     Renew,
