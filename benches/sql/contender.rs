@@ -35,6 +35,8 @@ pub(crate) enum Link {
     Proxied,
     /// TLS with a private CA, which Outpost enforces with a tunnel.
     Verified,
+    /// PgBouncer in session mode, through which Outpost cancels queries with the same tunnel.
+    Pooled,
 }
 
 pub(crate) struct Contender {
@@ -42,24 +44,27 @@ pub(crate) struct Contender {
     pub(crate) address: SocketAddr,
     /// The child processes. They are declared before the database, so that they are killed before it is stopped.
     processes: Box<dyn Any>,
-    proxy: Option<Proxy>,
+    proxy: Option<Box<dyn Any>>,
     pub(crate) database: Postgres,
 }
 
-/// Starts a database, and returns it with the URL that the server is to use.
-async fn start_database(link: Link) -> (Postgres, Option<Proxy>, String) {
+/// Starts a database, and returns it with its proxy and the URL that the server is to use.
+async fn start_database(link: Link) -> (Postgres, Option<Box<dyn Any>>, String) {
     let mut database = Postgres::with("").await;
     database.sql(TABLES).await;
-    if link == Link::Verified {
-        let url = enable_tls(&mut database).await;
-        return (database, None, url);
-    }
-    let mut proxy = None;
-    let mut port = database.port;
-    if link == Link::Proxied {
-        port = proxy.insert(Proxy::before((Ipv4Addr::LOCALHOST, port).into()).await).address.port();
-    }
-    let url = database.url_at(port);
+    let (proxy, url): (Option<Box<dyn Any>>, _) = match link {
+        Link::Direct => (None, database.url()),
+        Link::Verified => (None, enable_tls(&mut database).await),
+        Link::Proxied => {
+            let proxy = Proxy::before((Ipv4Addr::LOCALHOST, database.port).into()).await;
+            let url = database.url_at(proxy.address.port());
+            (Some(Box::new(proxy)), url)
+        }
+        Link::Pooled => {
+            let (bouncer, port) = database.bouncer_with("pool_mode = session\ndefault_pool_size = 30").await;
+            (Some(Box::new(bouncer)), database.url_at(port))
+        }
+    };
     (database, proxy, url)
 }
 
@@ -116,7 +121,8 @@ impl Contender {
     }
 
     pub(crate) fn delay_database(&self, delay: Duration) {
-        self.proxy.as_ref().expect("the link has no proxy").delay_responses(delay);
+        let proxy: Option<&Proxy> = self.proxy.as_ref().and_then(|proxy| proxy.downcast_ref());
+        proxy.expect("the link has no proxy").delay_responses(delay);
     }
 
     /// Keeps Outpost's jobs from running.

@@ -71,6 +71,7 @@ fn main() -> ExitCode {
             "route" => {
                 runtime(1).block_on(route("one query", Link::Direct));
                 runtime(1).block_on(route("one query, with `sslrootcert`", Link::Verified));
+                runtime(1).block_on(route("one query, behind PgBouncer", Link::Pooled));
             }
             "trips" => runtime(1).block_on(trips()),
             "job" => runtime(1).block_on(job()),

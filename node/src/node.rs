@@ -93,6 +93,8 @@ pub struct Node {
     sockets: Arc<SocketTracker>,
     #[cfg(feature = "axum")]
     live: Arc<outpost_live::LiveNode>,
+    #[cfg(feature = "sqlx")]
+    follower: Option<outpost_postgres::PrimaryFollower>,
     jobs: Arc<JobRunner>,
     deliveries: RunningDeliveries,
     _abort_deliveries: DropGuard,
@@ -342,6 +344,10 @@ impl Node {
         let (done, response) = oneshot::channel();
         let _ = self.driver_commands.send(DriverCommand::Stop { grace, done }).await;
         let tasks_aborted = response.await.unwrap_or_default();
+        #[cfg(feature = "sqlx")]
+        if let Some(follower) = &self.follower {
+            follower.finish_cancelling().await;
+        }
         self.cluster.leave(deadline).await;
         // Stop the admin API after leaving, so that operators can inspect the node throughout its shutdown.
         if let Some(admin) = self.admin {

@@ -1,24 +1,20 @@
 //! Tests that the statements which Outpost adds to a transaction neither depend on its state nor reveal its data.
 
-use std::time::Duration;
-
 use futures_util::FutureExt as _;
-use outpost::{App, BoxError, Db, Handle as _, JobQueue, Module, Tx};
-use outpost_proto::admin::v1::ChangeJobRequest;
+use outpost::{Handle as _, JobQueue, Module, Tx};
 use outpost_testkit::{Setup, until};
 use outpost_tests::{
     cluster::nodes,
     orders::{self, EffectsCall, Senders},
     postgres::Postgres,
 };
-use sqlx::{AssertSqlSafe, Connection as _, PgConnection, postgres::PgPoolOptions};
+use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 
-use crate::fixture::{Shop, probe, session, taken, wait_for_blocked, wait_for_rows};
+use crate::fixture::{Shop, probe, session, taken, wait_for_rows};
 
 /// Runs the SQL that it is given.
 #[derive(Debug, Clone, outpost::Dependencies)]
 struct Scripts {
-    db: Db,
     effects: JobQueue<orders::EffectsHandle>,
 }
 
@@ -30,11 +26,6 @@ impl Scripts {
         self.effects.enqueue_in(tx, EffectsCall::record("job".to_owned(), id))?;
         Ok(script)
     }
-
-    pub async fn run_on_pool(&self, script: String) -> outpost::Result<()> {
-        sqlx::raw_sql(AssertSqlSafe(script)).execute(&self.db).await?;
-        Ok(())
-    }
 }
 
 async fn run(connection: &mut PgConnection, script: &str) -> sqlx::Result<()> {
@@ -42,18 +33,11 @@ async fn run(connection: &mut PgConnection, script: &str) -> sqlx::Result<()> {
 }
 
 async fn with_scripts(setup: Setup, database: Postgres) -> (Shop, JobQueue<ScriptsHandle>) {
-    add_scripts(orders::app, setup.set("store.url", &database.url()), database).await
-}
-
-async fn add_scripts(
-    app: impl Fn() -> App + Send + Sync + 'static,
-    setup: Setup,
-    database: Postgres,
-) -> (Shop, JobQueue<ScriptsHandle>) {
     let (sender, senders) = probe("sender");
     let (author, scripts) = probe("author");
-    let app = move || app().add(Module::service("scripts", |scripts: Scripts| scripts)).add(sender()).add(author());
-    let cluster = setup.start(app).await;
+    let app =
+        move || orders::app().add(Module::service("scripts", |scripts: Scripts| scripts)).add(sender()).add(author());
+    let cluster = setup.set("store.url", &database.url()).start(app).await;
     (Shop { cluster, senders: taken(senders).await, database }, taken(scripts).await)
 }
 
@@ -205,80 +189,6 @@ async fn messages_are_not_silently_lost_with_the_settings_of_their_transaction()
         let error = tx.commit().await.unwrap_err().to_string();
         assert!(error.contains("`RESET ALL`"), "{error}");
     }
-}
-
-#[tokio::test]
-async fn end_of_an_attempt_cancels_its_query_on_the_pool() {
-    let (shop, scripts) = with_scripts(nodes(1).set("delivery.timeout", "400ms"), Postgres::database().await).await;
-    check_that_query_is_cancelled(&shop, &scripts).await;
-}
-
-#[tokio::test]
-async fn end_of_an_attempt_cancels_its_query_whatever_the_server_checks_by_itself() {
-    let database = Postgres::with("client_connection_check_interval = 10min").await;
-    let (shop, scripts) = with_scripts(nodes(1).set("delivery.timeout", "400ms"), database).await;
-    check_that_query_is_cancelled(&shop, &scripts).await;
-}
-
-#[tokio::test]
-async fn end_of_an_attempt_cancels_its_query_on_the_pool_of_the_application() {
-    let database = Postgres::database().await;
-    let url = format!("{}?application_name=mine", database.url());
-    let pool = PgPoolOptions::new().max_connections(1).connect_lazy(&url).unwrap();
-    let setup = nodes(1).set("delivery.timeout", "400ms").set("store.url", &database.url());
-    let (shop, scripts) = add_scripts(move || orders::app().pool(pool.clone()), setup, database).await;
-    check_that_query_is_cancelled(&shop, &scripts).await;
-
-    // This statement cannot run in a transaction.
-    scripts.enqueue(ScriptsCall::run_on_pool("VACUUM orders".to_owned())).await.unwrap();
-    wait_for_rows(&shop.database, "SELECT vacuum_count FROM pg_stat_user_tables WHERE relname = 'orders'", &["1"])
-        .await;
-    let name: String = sqlx::query_scalar("SHOW application_name").fetch_one(&shop.senders.db).await.unwrap();
-    assert_eq!(name, "mine");
-}
-
-#[tokio::test]
-async fn end_of_an_attempt_cancels_its_query_behind_a_pooler() {
-    let database = Postgres::start().await;
-    let (_bouncer, port) = database.bouncer_with("pool_mode = session\ndefault_pool_size = 30").await;
-    let setup = nodes(1).set("delivery.timeout", "400ms").set("store.url", &database.url_at(port));
-    let (shop, scripts) = add_scripts(orders::app, setup.set("sql.max_connections", "2"), database).await;
-    // In transaction mode, which sqlx cannot use with older poolers, a query may get a session that lacks this setting.
-    for mut connection in [shop.senders.db.acquire().await.unwrap(), shop.senders.db.acquire().await.unwrap()] {
-        run(&mut connection, "RESET client_connection_check_interval").await.unwrap();
-    }
-    check_that_query_is_cancelled(&shop, &scripts).await;
-}
-
-#[tokio::test]
-async fn end_of_a_cron_run_cancels_its_query_on_the_pool_of_the_application() {
-    async fn report(context: outpost::Context, db: Db) -> Result<(), BoxError> {
-        let work = move || {
-            let db = db.clone();
-            async move { Ok(sqlx::raw_sql("SELECT pg_advisory_xact_lock(1)").execute(&db).await.map(drop)?) }
-        };
-        context.cron("report", outpost::Cron::new("@yearly", "UTC")?, work).timeout(Duration::from_secs(2));
-        Ok(())
-    }
-    let database = Postgres::database().await;
-    let _lock = session(&database, "SELECT pg_advisory_lock(1)").await;
-    let pool = PgPoolOptions::new().connect_lazy(&database.url()).unwrap();
-    let app = move || App::new("shop", "1.0.0").pool(pool.clone()).add(Module::worker("reports", report));
-    let cluster = nodes(1).set("store.url", &database.url()).set("delivery.max_attempts", "1").start(app).await;
-    wait_for_rows(&database, "SELECT count(*) FROM outpost_jobs", &["1"]).await;
-    let retry = ChangeJobRequest { id: "cron:reports:report".to_owned(), ..ChangeJobRequest::default() };
-    cluster.any_admin().change_job(retry).await.unwrap();
-    wait_for_blocked(&database, 1).await;
-    wait_for_blocked(&database, 0).await;
-}
-
-async fn check_that_query_is_cancelled(shop: &Shop, scripts: &JobQueue<ScriptsHandle>) {
-    let _lock = session(&shop.database, "SELECT pg_advisory_lock(1)").await;
-    let script = "INSERT INTO orders (id) VALUES (1); SELECT pg_advisory_xact_lock(1)".to_owned();
-    let id = scripts.enqueue(ScriptsCall::run_on_pool(script)).await.unwrap();
-    wait_for_blocked(&shop.database, 1).await;
-    scripts.cancel(&id).await.unwrap();
-    wait_for_blocked(&shop.database, 0).await;
 }
 
 #[tokio::test]

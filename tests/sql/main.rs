@@ -4,6 +4,7 @@
 
 mod adoption;
 mod bookkeeping;
+mod cancellation;
 mod fixture;
 mod handlers;
 mod idempotency;

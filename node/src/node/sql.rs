@@ -40,7 +40,8 @@ impl App {
     /// Makes every [`Db`] use a pool of your own, for example because it has hooks.
     ///
     /// The pool must connect to the same database as the store, which defaults to that of the pool. It keeps its own
-    /// options, so it only follows a failover if its host name does.
+    /// options, so it only follows a failover if its host name does. When a job times out, its queries on `&db` and on its
+    /// `Tx` are cancelled, but one that it runs directly on the pool continues, and can commit.
     ///
     /// # Examples
     ///

@@ -162,6 +162,8 @@ pub(super) async fn wire(
         sockets,
         #[cfg(feature = "axum")]
         live,
+        #[cfg(feature = "sqlx")]
+        follower: storage.follower,
         jobs,
         _abort_deliveries: modules.deliveries.abort_on_drop(),
         deliveries: modules.deliveries,

@@ -11,6 +11,8 @@ use crate::{primary::Primary, server::PgAddress, session::PgSession, tunnel::Tun
 
 /// Time after which an idle connection counts as dead, given that a later request on a new one has had its response.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a node that is stopping waits for its queries to be cancelled.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A handle to the store's knowledge of the primary. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -94,18 +96,29 @@ impl PrimaryFollower {
         Ok(self.0.server().sqlx_url(&primary.address).await?)
     }
 
-    /// Returns the directory and port of a Unix socket to connect to without TLS instead, if the URL would be less secure.
-    pub async fn tunnel(&self, primary: &LocatedPrimary) -> Result<Option<(&Path, u16)>, StoreError> {
-        let server = self.0.server();
+    /// Returns `true` if [`Self::url`] would be less secure than the store's connections.
+    pub fn is_stricter_than_sqlx(&self, primary: &LocatedPrimary) -> bool {
+        matches!(primary.address, PgAddress::Tcp { .. }) && self.0.server().is_stricter_than_sqlx()
+    }
+
+    /// Returns the directory and port of a Unix socket that leads to `primary`. Connect to it without TLS.
+    ///
+    /// Its connections are as secure as the store's, and closing one cancels its query.
+    pub async fn tunnel(&self, primary: &LocatedPrimary) -> Result<(&Path, u16), StoreError> {
         let address = &primary.address;
-        let PgAddress::Tcp { port, .. } = *address else { return Ok(None) };
-        if !server.is_stricter_than_sqlx() {
-            return Ok(None);
-        }
-        let open = async || Tunnel::open(server.clone(), address.clone(), port, self.0.connect_timeout());
+        let open = async || Tunnel::open(self.0.server().clone(), address.clone(), self.0.connect_timeout());
         match self.0.tunnel.get_or_try_init(open).await {
-            Ok(tunnel) => Ok(Some(tunnel.lead_to(address))),
+            Ok(tunnel) => Ok(tunnel.lead_to(address)),
             Err(error) => Err(StoreError::Unavailable(format!("failed to open a local socket for the pool: {error}"))),
+        }
+    }
+
+    /// Gives the tunnel time to cancel the queries that have been abandoned, which it cannot do once the process has exited.
+    pub async fn finish_cancelling(&self) {
+        if let Some(tunnel) = self.0.tunnel.get()
+            && timeout(CANCEL_TIMEOUT, tunnel.until_idle()).await.is_err()
+        {
+            tracing::warn!("queries are still running on the pool, and may continue after the node has stopped");
         }
     }
 

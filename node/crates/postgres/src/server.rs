@@ -1,8 +1,8 @@
 //! Establishes connections to the servers in a PostgreSQL URL.
 
 mod options;
-mod secure_stream;
 mod sqlx_url;
+mod stream;
 mod tls;
 mod url;
 
@@ -23,7 +23,7 @@ use tokio_postgres::{
 use tokio_postgres_rustls::MakeRustlsConnect;
 use tokio_rustls::rustls::{self, CertificateError};
 
-pub(crate) use self::secure_stream::{SecureStream, TrustedCertificate};
+pub(crate) use self::stream::{ServerStream, TrustedCertificate};
 pub use self::url::UrlError;
 use self::{
     tls::{TlsError, TlsMode, TlsSettings},

@@ -1,10 +1,14 @@
-//! Carries the connections of the application's pool, if sqlx cannot secure them as the URL asks.
+//! Carries the connections of the application's pool, to do what sqlx cannot.
 //!
 //! ```text
 //! sqlx ─▶ a Unix socket that only this process can use ─▶ TLS with the store's settings ─▶ the primary
 //! ```
 //!
-//! sqlx has no channel binding, and trusts the system's roots in addition to `sslrootcert`.
+//! - sqlx has no channel binding, and trusts the system's roots in addition to `sslrootcert`.
+//! - sqlx 0.9 cannot cancel a query. The tunnel does so when a connection is closed in the middle of one.
+
+mod exchange;
+mod relay;
 
 use std::{
     fs, io,
@@ -16,16 +20,16 @@ use std::{
 use outpost_core::machine::net::{UnixListener, UnixStream};
 use parking_lot::Mutex;
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional_with_sizes},
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
     runtime::Handle,
     task::JoinSet,
     time::{sleep, timeout},
 };
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
-use crate::server::{PgAddress, PgConnectError, PgServer, SecureStream, TrustedCertificate};
+use self::relay::{BUFFER_SIZE, Relay};
+use crate::server::{PgAddress, PgConnectError, PgServer, ServerStream, TrustedCertificate};
 
-const BUFFER_SIZE: usize = 32 << 10;
 /// Delay after a failure to accept a connection, such as for lack of file descriptors.
 const ACCEPT_DELAY: Duration = Duration::from_millis(100);
 
@@ -44,10 +48,13 @@ struct Destination {
     address: Mutex<PgAddress>,
     trusted: TrustedCertificate,
     timeout: Duration,
+    /// Counts the queries that have neither ended nor been cancelled.
+    queries: TaskTracker,
 }
 
 impl Tunnel {
-    pub(crate) fn open(server: PgServer, address: PgAddress, port: u16, timeout: Duration) -> io::Result<Self> {
+    pub(crate) fn open(server: PgServer, address: PgAddress, timeout: Duration) -> io::Result<Self> {
+        let (PgAddress::Tcp { port, .. } | PgAddress::Unix { port, .. }) = address;
         let name = format!("outpost-tunnel-{:016x}", rand::random::<u64>());
         // An abstract socket needs no writable directory, which a container may not have.
         let dir = if cfg!(target_os = "linux") {
@@ -59,7 +66,8 @@ impl Tunnel {
         };
         let listener = UnixListener::bind(dir.join(format!(".s.PGSQL.{port}")))?;
         let trusted = TrustedCertificate::default();
-        let destination = Arc::new(Destination { server, address: Mutex::new(address), trusted, timeout });
+        let queries = TaskTracker::new();
+        let destination = Arc::new(Destination { server, address: Mutex::new(address), trusted, timeout, queries });
         let task = Handle::current().spawn(Arc::clone(&destination).serve(listener));
         Ok(Self { dir, port, destination, _task: AbortOnDropHandle::new(task) })
     }
@@ -68,6 +76,12 @@ impl Tunnel {
     pub(crate) fn lead_to(&self, address: &PgAddress) -> (&Path, u16) {
         self.destination.address.lock().clone_from(address);
         (&self.dir, self.port)
+    }
+
+    /// Waits until no query is running.
+    pub(crate) async fn until_idle(&self) {
+        self.destination.queries.close();
+        self.destination.queries.wait().await;
     }
 }
 
@@ -98,22 +112,40 @@ impl Destination {
 
     /// The client learns of any error, since its connection is closed.
     async fn relay(self: Arc<Self>, mut client: UnixStream) -> io::Result<()> {
-        match self.connect().await {
-            Ok(mut server) => {
-                copy_bidirectional_with_sizes(&mut client, &mut server, BUFFER_SIZE, BUFFER_SIZE).await.map(drop)
-            }
+        let address = self.address.lock().clone();
+        let mut server = match self.limit(self.connect(&address)).await {
+            Ok(server) => server,
             Err(error) => {
                 // Closing a socket with unread data would reset it.
                 let _startup_message = client.read(&mut vec![0; BUFFER_SIZE]).await?;
-                client.write_all(&error_response(&error.to_string())).await
+                return client.write_all(&error_response(&error.to_string())).await;
             }
+        };
+        let relay = Relay::new(&self.queries);
+        let result = relay.run(client, &mut server).await;
+        if let Some(request) = relay.cancel_request()
+            && let Err(error) = self.limit(self.cancel(&address, &request)).await
+        {
+            tracing::warn!(%error, "failed to cancel an abandoned query");
         }
+        result
     }
 
-    async fn connect(&self) -> Result<SecureStream, PgConnectError> {
-        let address = self.address.lock().clone();
-        let connected = timeout(self.timeout, self.server.open_secure_stream(&address, &self.trusted)).await;
-        connected.map_err(|_| PgConnectError::TimedOut(self.timeout))?
+    async fn connect(&self, address: &PgAddress) -> Result<ServerStream, PgConnectError> {
+        self.server.open_stream(address, &self.trusted).await
+    }
+
+    async fn cancel(&self, address: &PgAddress, request: &[u8]) -> Result<(), PgConnectError> {
+        let mut server = self.connect(address).await?;
+        server.write_all(request).await?;
+        server.flush().await?;
+        // The server responds by closing the connection, with or without ending TLS first.
+        let _ = server.read_u8().await;
+        Ok(())
+    }
+
+    async fn limit<T>(&self, work: impl Future<Output = Result<T, PgConnectError>>) -> Result<T, PgConnectError> {
+        timeout(self.timeout, work).await.map_err(|_| PgConnectError::TimedOut(self.timeout))?
     }
 }
 

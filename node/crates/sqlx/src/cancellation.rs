@@ -1,7 +1,10 @@
 //! Cancels a query on the pool whose future has been dropped, so that a job which has timed out doesn't commit it later.
 //!
-//! Closing its connection is free, but only works with our own pool, and a direct connection to a server that watches
-//! its clients. In all other cases, a call with a deadline pays a round trip to tag the session before each query.
+//! Our own pool closes the connection. A server that watches its clients then cancels the query by itself. For any other
+//! server, and for a pooler, the connection passes through the store's tunnel, which sends a cancel request.
+//!
+//! sqlx has no way to add a hook to the application's own pool. There, `Db` tags the session before each query of a call
+//! that has a deadline, which costs a round trip.
 
 use std::time::Duration;
 
@@ -17,6 +20,7 @@ const ABANDONED_QUERY_TIMEOUT: Duration = Duration::from_millis(50);
 const ABANDONED_TRANSACTION_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a connection has to get its name back.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Makes the server notice a closed connection during a query, and cancel that.
 const WATCH_CLIENT: &str = "SELECT set_config('client_connection_check_interval', '50ms', false) \
@@ -39,9 +43,11 @@ pub(crate) async fn watch_client(connection: &mut PgConnection) -> sqlx::Result<
     }
 }
 
-/// Returns `true` if closing a connection of our own pool cancels its query.
+/// Returns `true` if the server cancels the query of a connection that our own pool closes.
 pub(crate) async fn is_watched(pool: &PgPool) -> sqlx::Result<bool> {
-    Ok(!run(&mut *pool.acquire().await?, IS_WATCHED).await?.is_empty())
+    let probe = async { run(&mut *pool.acquire().await?, IS_WATCHED).await };
+    let rows = timeout(PROBE_TIMEOUT, probe).await.unwrap_or(Err(sqlx::Error::PoolTimedOut))?;
+    Ok(!rows.is_empty())
 }
 
 /// Waits for the query of a connection that has been released. Returns `false` if that has to be cancelled.
@@ -91,7 +97,7 @@ impl Drop for TaggedConnection {
 impl TaggedSession {
     async fn release(mut self) {
         if matches!(finish_query(&mut self.connection).await, Ok(false)) {
-            // The signal could otherwise hit the connection's next query. A full pooler also needs the room.
+            // The signal could otherwise hit the connection's next query. A full pooler also needs the connection.
             drop(self.connection.detach());
             return self.tag.interrupt(&[Signal::CancelStatement]).await;
         }

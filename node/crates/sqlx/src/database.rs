@@ -20,7 +20,7 @@ use sqlx::{Connection as _, PgConnection, PgPool, Row as _, postgres::PgConnectO
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    Db, Migrations, SqlModule, cancellation,
+    Db, Migrations, SqlModule,
     error::DatabaseError,
     pool::{self, PoolTarget},
     pooler, schemas,
@@ -95,21 +95,15 @@ impl NodeDatabase {
     ) -> Result<Self, DatabaseError> {
         let mut target = PoolTarget::locate(follower.clone()).await?;
         let pool = match program.pool {
-            Some(pool) => pool.clone(),
+            Some(pool) => pool::check(pool).await.map(|()| pool.clone())?,
             None => target.open_pool(settings.sql.max_connections).await?,
         };
-        if let Some(problem) = pool::diagnose(&pool).await {
-            return Err(DatabaseError::Connect(problem));
-        }
         if !program.modules.is_empty() {
             pooler::check(&pool.connect_options()).await?;
         }
         let is_adopted = program.pool.is_some();
         let mut environment = TxEnvironment::new(settings.store.schema.clone(), Some(follower.clone()));
-        if !is_adopted {
-            let is_watched = timeout(QUERY_TIMEOUT, cancellation::is_watched(&pool)).await;
-            environment.is_watched = is_watched.unwrap_or(Err(sqlx::Error::PoolTimedOut))?;
-        }
+        environment.cancels_queries = !is_adopted;
         let db = Db::new(pool, Arc::new(environment));
         Ok(Self { db, follower, target: Some(target), is_adopted, isolated: BTreeMap::new(), unrecorded: None })
     }

@@ -124,7 +124,7 @@ impl Db {
 
     /// Returns `true` if the current call can time out, and the pool would let its query continue.
     fn needs_tag(&self) -> bool {
-        !self.0.environment.is_watched && deadline::remaining().is_some()
+        !self.0.environment.cancels_queries && deadline::remaining().is_some()
     }
 
     async fn tagged_connection(self) -> sqlx::Result<TaggedConnection> {

@@ -19,7 +19,7 @@ use sqlx::{
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    cancellation::{finish_query, watch_client},
+    cancellation::{finish_query, is_watched, watch_client},
     error::DatabaseError,
     permits::DeliveryPermits,
 };
@@ -100,6 +100,8 @@ pub(crate) struct PoolTarget {
     /// Whether the primary is being looked for.
     is_lost: bool,
     has_failed_over: bool,
+    /// Whether closing a direct connection would leave its query running.
+    needs_tunnel: bool,
 }
 
 impl PrimaryState {
@@ -128,16 +130,27 @@ impl PoolTarget {
     pub(crate) async fn locate(follower: PrimaryFollower) -> Result<Self, DatabaseError> {
         let primary = follower.locate().await?;
         let state = Arc::new(PrimaryState { follower, replaced_at: Mutex::default(), is_used: AtomicBool::new(false) });
-        Ok(Self { state, primary, is_lost: false, has_failed_over: false })
+        Ok(Self { state, primary, is_lost: false, has_failed_over: false, needs_tunnel: false })
     }
 
-    /// Returns a pool that connects to the primary on demand.
+    /// Returns a working pool on the primary, which cancels the queries that are abandoned.
     pub(crate) async fn open_pool(&mut self, max_connections: u32) -> Result<PgPool, DatabaseError> {
-        let options = self.connect_options().await?;
+        let options = self.pool_options().max_connections(max_connections);
+        let mut pool = options.clone().connect_lazy_with(self.connect_options().await?);
+        check(&pool).await?;
+        if !self.uses_tunnel() && !is_watched(&pool).await? {
+            self.needs_tunnel = true;
+            pool.close().await;
+            pool = options.connect_lazy_with(self.connect_options().await?);
+            check(&pool).await?;
+        }
+        Ok(pool)
+    }
+
+    fn pool_options(&self) -> PgPoolOptions {
         let state = Arc::clone(&self.state);
         let on_acquire = Arc::clone(&state);
-        let pool = PgPoolOptions::new()
-            .max_connections(max_connections)
+        PgPoolOptions::new()
             .test_before_acquire(false)
             .before_acquire(move |connection, metadata| {
                 let state = Arc::clone(&on_acquire);
@@ -148,11 +161,13 @@ impl PoolTarget {
                 let is_stale = state.is_stale(&metadata);
                 Box::pin(async move { Ok(!is_stale && finish_query(connection).await?) })
             })
-            .connect_lazy_with(options);
-        Ok(pool)
     }
 
-    async fn find_primary(&mut self) -> Result<&LocatedPrimary, DatabaseError> {
+    fn uses_tunnel(&self) -> bool {
+        self.needs_tunnel || self.state.follower.is_stricter_than_sqlx(&self.primary)
+    }
+
+    async fn find_primary(&mut self) -> Result<(), DatabaseError> {
         let follower = &self.state.follower;
         if self.is_lost {
             let found = follower.locate().await?;
@@ -160,15 +175,15 @@ impl PoolTarget {
             self.primary = found;
             self.is_lost = false;
         }
-        follower.keep_sentinel(&mut self.primary).await?;
-        Ok(&self.primary)
+        Ok(follower.keep_sentinel(&mut self.primary).await?)
     }
 
     async fn connect_options(&mut self) -> Result<PgConnectOptions, DatabaseError> {
-        let follower = self.state.follower.clone();
-        let primary = self.find_primary().await?;
-        let mut options: PgConnectOptions = follower.url(primary).await?.expose().parse()?;
-        if let Some((dir, port)) = follower.tunnel(primary).await? {
+        self.find_primary().await?;
+        let follower = &self.state.follower;
+        let mut options: PgConnectOptions = follower.url(&self.primary).await?.expose().parse()?;
+        if self.uses_tunnel() {
+            let (dir, port) = follower.tunnel(&self.primary).await?;
             options = options.socket(dir).port(port).ssl_mode(PgSslMode::Disable);
         }
         // PgBouncer rejects this parameter, which has made no difference since PostgreSQL 12.
@@ -200,7 +215,7 @@ impl PoolTarget {
     /// Like [`PoolTarget::update`], but for the application's own pool, which finds its server by itself.
     pub(crate) async fn observe(&mut self, is_promoted: bool) -> Result<(), DatabaseError> {
         self.forget_lost_primary(is_promoted);
-        self.find_primary().await.map(drop)
+        self.find_primary().await
     }
 
     /// Returns `true` if the primary has to be looked for.
@@ -218,6 +233,11 @@ impl PoolTarget {
     fn retire_connections(&self) {
         *self.state.replaced_at.lock() = Some(Instant::now());
     }
+}
+
+/// Fails if a pool cannot provide a connection.
+pub(crate) async fn check(pool: &PgPool) -> Result<(), DatabaseError> {
+    diagnose(pool).await.map_or(Ok(()), |problem| Err(DatabaseError::Connect(problem)))
 }
 
 /// Returns the reason why a pool cannot provide a connection. sqlx reports all of them as a timeout.

@@ -43,12 +43,18 @@ pub(crate) struct TxEnvironment {
     /// The runtime that finishes commits. A module's own threads can stop at any time.
     pub(crate) runtime: Handle,
     /// Whether the pool cancels abandoned queries by itself. See [`crate::cancellation`].
-    pub(crate) is_watched: bool,
+    pub(crate) cancels_queries: bool,
 }
 
 impl TxEnvironment {
     pub(crate) fn new(schema: SchemaName, follower: Option<PrimaryFollower>) -> Self {
-        Self { schema, follower, replacements: watch::Sender::default(), runtime: Handle::current(), is_watched: false }
+        Self {
+            schema,
+            follower,
+            replacements: watch::Sender::default(),
+            runtime: Handle::current(),
+            cancels_queries: false,
+        }
     }
 }
 

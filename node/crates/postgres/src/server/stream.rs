@@ -1,11 +1,14 @@
-//! Opens a TLS stream to a server that is as well authenticated as the store's, for another driver to log in on.
+//! Opens a stream to a server that is as well authenticated as the store's, for another driver to log in on.
 
 use std::{io, net::SocketAddr, sync::Arc};
 
-use outpost_core::machine::{disk, net::TcpStream};
+use outpost_core::machine::{
+    disk,
+    net::{TcpStream, UnixStream},
+};
 use outpost_credentials::postgres::{PostgresVerifier, Verification};
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
     sync::Mutex,
 };
 use tokio_postgres::config::{ChannelBinding, SslMode, SslNegotiation};
@@ -25,7 +28,11 @@ use super::{PgAddress, PgConnectError, PgServer, load_password, tls::TlsMode};
 /// The message that asks a server to start TLS.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
-pub(crate) type SecureStream = TlsStream<TcpStream>;
+pub(crate) type ServerStream = Box<dyn Socket>;
+
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
 /// The last certificate whose server has proven with channel binding that it knows the password.
 #[derive(Debug, Default)]
@@ -43,23 +50,45 @@ impl PgServer {
         self.url.config.get_channel_binding() == ChannelBinding::Require
     }
 
-    pub(crate) async fn open_secure_stream(
+    pub(crate) async fn open_stream(
         &self,
         address: &PgAddress,
         trusted: &TrustedCertificate,
-    ) -> Result<SecureStream, PgConnectError> {
-        let PgAddress::Tcp { name, ip, port } = address else { return Err(PgConnectError::TlsUnsupported) };
-        let settings = self.url.tls.clone();
-        let tls = disk::blocking(move || settings.load()).await??;
-        let mut stream = TcpStream::connect(SocketAddr::new(*ip, *port)).await?;
+    ) -> Result<ServerStream, PgConnectError> {
+        let (name, socket_address) = match address {
+            PgAddress::Tcp { name, ip, port } => (name, SocketAddr::new(*ip, *port)),
+            PgAddress::Unix { dir, port } => {
+                return Ok(Box::new(UnixStream::connect(dir.join(format!(".s.PGSQL.{port}"))).await?));
+            }
+        };
+        let mut stream = TcpStream::connect(socket_address).await?;
         stream.set_nodelay(true)?;
+        if self.url.tls.mode == TlsMode::Disable {
+            return Ok(Box::new(stream));
+        }
         if self.url.config.get_ssl_negotiation() != SslNegotiation::Direct {
             stream.write_all(&SSL_REQUEST).await?;
-            if stream.read_u8().await? != b'S' {
-                return Err(PgConnectError::TlsUnsupported);
+            match stream.read_u8().await? {
+                b'S' => {}
+                b'N' if self.url.tls.mode < TlsMode::Require && !self.needs_channel_binding() => {
+                    return Ok(Box::new(stream));
+                }
+                _ => return Err(PgConnectError::TlsUnsupported),
             }
         }
-        let server_name = ServerName::try_from(name.clone()).map_err(io::Error::other)?;
+        Ok(Box::new(self.start_tls(stream, name, address, trusted).await?))
+    }
+
+    async fn start_tls(
+        &self,
+        stream: TcpStream,
+        name: &str,
+        address: &PgAddress,
+        trusted: &TrustedCertificate,
+    ) -> Result<TlsStream<TcpStream>, PgConnectError> {
+        let settings = self.url.tls.clone();
+        let tls = disk::blocking(move || settings.load()).await??;
+        let server_name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
         let stream = TlsConnector::from(Arc::new(tls.clone())).connect(server_name, stream).await?;
 
         if self.needs_channel_binding() {

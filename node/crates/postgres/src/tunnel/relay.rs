@@ -1,0 +1,206 @@
+//! Copies the bytes of one connection in both directions, until either side closes it.
+
+use std::{io, time::Duration};
+
+use outpost_core::machine::net::UnixStream;
+use parking_lot::Mutex;
+use tokio::{
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, split},
+    sync::mpsc,
+    time::Instant,
+};
+use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
+
+use super::exchange::{Exchange, PING};
+use crate::server::ServerStream;
+
+pub(super) const BUFFER_SIZE: usize = 32 << 10;
+/// How long a response shows that the server is alive. sqlx pings after every query, and the round trips that this saves
+/// make up for the cost of the tunnel.
+const ALIVE_FOR: Duration = Duration::from_millis(100);
+
+pub(super) struct Relay<'a> {
+    state: Mutex<RelayState>,
+    /// Counts the connections that have a running query.
+    queries: &'a TaskTracker,
+}
+
+struct RelayState {
+    exchange: Exchange,
+    responded_at: Instant,
+    query: Option<TaskTrackerToken>,
+}
+
+impl<'a> Relay<'a> {
+    pub(super) fn new(queries: &'a TaskTracker) -> Self {
+        let state = RelayState { exchange: Exchange::new(), responded_at: Instant::now(), query: None };
+        Self { state: Mutex::new(state), queries }
+    }
+
+    /// Closes `client` at the end, which is how it learns of an error. `server` stays open, since a pooler ignores the
+    /// cancel request of a client that has left.
+    pub(super) async fn run(&self, mut client: UnixStream, server: &mut ServerStream) -> io::Result<()> {
+        let (from_client, to_client) = client.split();
+        let (from_server, to_server) = split(server);
+        let (ping_responses, receiver) = mpsc::channel(1);
+        tokio::select! {
+            biased;
+            result = self.forward_requests(from_client, to_server, ping_responses) => result,
+            result = self.forward_responses(from_server, to_client, receiver) => result,
+        }
+    }
+
+    /// Returns the message that cancels the connection's query, if it has one.
+    pub(super) fn cancel_request(&self) -> Option<Vec<u8>> {
+        let state = self.state.lock();
+        state.query.as_ref()?;
+        state.exchange.cancel_request()
+    }
+
+    async fn forward_requests(
+        &self,
+        mut client: impl AsyncRead + Unpin,
+        mut server: impl AsyncWrite + Unpin,
+        ping_responses: mpsc::Sender<[u8; 6]>,
+    ) -> io::Result<()> {
+        let mut buffer = Vec::with_capacity(BUFFER_SIZE);
+        while client.read_buf(&mut buffer).await? > 0 {
+            if buffer == PING
+                && let Some(response) = self.ping_response()
+            {
+                ping_responses.send(response).await.map_err(io::Error::other)?;
+            } else if self.record_request(&buffer) {
+                server.write_all(&buffer).await?;
+                server.flush().await?;
+            } else {
+                break;
+            }
+            buffer.clear();
+        }
+        Ok(())
+    }
+
+    fn ping_response(&self) -> Option<[u8; 6]> {
+        let state = self.state.lock();
+        if state.responded_at.elapsed() < ALIVE_FOR { state.exchange.ping_response() } else { None }
+    }
+
+    /// Returns `false` if the client is leaving in the middle of a query. That must not be forwarded: PgBouncer would
+    /// forget how to cancel the query, or run it if it is still waiting for a server.
+    fn record_request(&self, bytes: &[u8]) -> bool {
+        let mut state = self.state.lock();
+        state.exchange.record_request(bytes);
+        if state.exchange.is_terminated() {
+            return state.query.is_none();
+        }
+        if state.exchange.is_busy() {
+            state.query.get_or_insert_with(|| self.queries.token());
+        }
+        true
+    }
+
+    async fn forward_responses(
+        &self,
+        mut server: impl AsyncRead + Unpin,
+        mut client: impl AsyncWrite + Unpin,
+        mut ping_responses: mpsc::Receiver<[u8; 6]>,
+    ) -> io::Result<()> {
+        let mut buffer = Vec::with_capacity(BUFFER_SIZE);
+        loop {
+            tokio::select! {
+                // A ping's response belongs before anything that the server has sent since.
+                biased;
+                Some(response) = ping_responses.recv() => buffer.extend(response),
+                size = server.read_buf(&mut buffer) => {
+                    if size? == 0 {
+                        return Ok(());
+                    }
+                    self.record_response(&buffer);
+                }
+            }
+            client.write_all(&buffer).await?;
+            buffer.clear();
+        }
+    }
+
+    fn record_response(&self, bytes: &[u8]) {
+        let mut state = self.state.lock();
+        state.exchange.record_response(bytes);
+        state.responded_at = Instant::now();
+        if !state.exchange.is_busy() {
+            state.query = None;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{io::DuplexStream, time::advance};
+
+    use super::*;
+
+    const STARTUP: &[u8] = b"\0\0\0\x09\0\x03\0\0\0";
+    const KEY: &[u8] = b"K\0\0\0\x0c12345678";
+    const READY: &[u8] = b"Z\0\0\0\x05I";
+    const QUERY: &[u8] = b"Q\0\0\0\x0bSELECT\0";
+    const TERMINATE: &[u8] = b"X\0\0\0\x04";
+
+    async fn pass(bytes: &[u8], from: &mut (impl AsyncWrite + Unpin), to: &mut (impl AsyncRead + Unpin)) {
+        from.write_all(bytes).await.unwrap();
+        let mut received = vec![0; bytes.len()];
+        to.read_exact(&mut received).await.unwrap();
+        assert_eq!(received, bytes);
+    }
+
+    /// Logs in and runs `session`. Returns what else the server has received, and whether a query needs cancelling.
+    async fn relay(session: impl AsyncFnOnce(&mut UnixStream, &mut DuplexStream)) -> (Vec<u8>, bool) {
+        let (mut client, near) = UnixStream::pair().unwrap();
+        let (mut server, far) = tokio::io::duplex(BUFFER_SIZE);
+        let mut far: ServerStream = Box::new(far);
+        let queries = TaskTracker::new();
+        let relay = Relay::new(&queries);
+        let drive = async {
+            pass(STARTUP, &mut client, &mut server).await;
+            pass(&[KEY, READY].concat(), &mut server, &mut client).await;
+            session(&mut client, &mut server).await;
+            client.shutdown().await.unwrap();
+        };
+        tokio::join!(relay.run(near, &mut far), drive).0.unwrap();
+        drop(far);
+        let mut rest = Vec::new();
+        server.read_to_end(&mut rest).await.unwrap();
+        (rest, relay.cancel_request().is_some())
+    }
+
+    #[tokio::test]
+    async fn idle_client_says_goodbye_to_the_server() {
+        let outcome = relay(async |client, _| client.write_all(TERMINATE).await.unwrap()).await;
+        assert_eq!(outcome, (TERMINATE.to_vec(), false));
+    }
+
+    #[tokio::test]
+    async fn client_that_leaves_during_a_query_only_causes_a_cancel_request() {
+        for goodbye in [TERMINATE, b""] {
+            let outcome = relay(async |client, server| {
+                pass(QUERY, client, server).await;
+                client.write_all(goodbye).await.unwrap();
+            });
+            assert_eq!(outcome.await, (Vec::new(), true));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn ping_only_reaches_a_server_that_has_been_silent() {
+        let outcome = relay(async |client, server| {
+            client.write_all(PING).await.unwrap();
+            let mut response = [0; READY.len()];
+            client.read_exact(&mut response).await.unwrap();
+            assert_eq!(response, READY);
+
+            advance(ALIVE_FOR).await;
+            pass(PING, client, server).await;
+            pass(READY, server, client).await;
+        });
+        assert_eq!(outcome.await, (Vec::new(), false));
+    }
+}

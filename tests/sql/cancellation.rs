@@ -1,0 +1,177 @@
+//! Tests that the end of an attempt cancels its queries, whichever way it got a connection.
+
+use std::time::Duration;
+
+use outpost::{App, BoxError, Call, Db, JobQueue, Module};
+use outpost_proto::admin::v1::ChangeJobRequest;
+use outpost_testkit::{Setup, TestCluster};
+use outpost_tests::{cluster::nodes, postgres::Postgres};
+use sqlx::{AssertSqlSafe, Connection as _, postgres::PgPoolOptions, raw_sql};
+use tokio::{runtime::Runtime, task::spawn_blocking};
+
+use crate::fixture::{probe, session, taken, wait_for_blocked, wait_for_rows};
+
+const LOCK: &str = "SELECT pg_advisory_lock(1)";
+const BLOCKED_QUERY: &str = "SELECT pg_advisory_xact_lock(1)";
+/// A server with this setting doesn't notice that a client has gone, like PostgreSQL 13.
+const INATTENTIVE: &str = "client_connection_check_interval = 10min";
+
+/// Runs the SQL that it is given.
+#[derive(Debug, Clone, outpost::Dependencies)]
+struct Queries {
+    db: Db,
+}
+
+#[outpost::service]
+impl Queries {
+    pub async fn on_db(&self, sql: String) -> outpost::Result<()> {
+        raw_sql(AssertSqlSafe(sql)).execute(&self.db).await?;
+        Ok(())
+    }
+
+    pub async fn on_pool(&self, sql: String) -> outpost::Result<()> {
+        sqlx::query(AssertSqlSafe(sql)).execute(self.db.pool()).await?;
+        Ok(())
+    }
+
+    pub async fn on_connection(&self, sql: String) -> outpost::Result<()> {
+        let mut connection = self.db.acquire().await?;
+        sqlx::query(AssertSqlSafe(sql)).execute(&mut *connection).await?;
+        Ok(())
+    }
+
+    pub async fn in_transaction(&self, sql: String) -> outpost::Result<()> {
+        let mut transaction = self.db.pool().begin().await?;
+        sqlx::query(AssertSqlSafe(sql)).execute(&mut *transaction).await?;
+        Ok(transaction.commit().await?)
+    }
+}
+
+#[derive(Debug, Clone, outpost::Dependencies)]
+struct Author {
+    db: Db,
+    jobs: JobQueue<QueriesHandle>,
+}
+
+fn shop() -> App {
+    App::new("shop", "1.0.0")
+}
+
+async fn start(setup: Setup, url: &str, app: impl Fn() -> App + Send + Sync + 'static) -> (TestCluster, Author) {
+    let (author, probed) = probe("author");
+    let app = move || app().add(Module::service("queries", |queries: Queries| queries)).add(author());
+    let cluster = setup.set("store.url", url).start(app).await;
+    (cluster, taken(probed).await)
+}
+
+/// Starts a job that waits for a lock, and waits until cancelling the job has ended its query.
+async fn cancel(database: &Postgres, author: &Author, call: Call) {
+    let id = author.jobs.enqueue(call).await.unwrap();
+    wait_for_blocked(database, 1).await;
+    author.jobs.cancel(&id).await.unwrap();
+    wait_for_blocked(database, 0).await;
+}
+
+async fn cancel_each_way(database: &Postgres, author: &Author) {
+    let _lock = session(database, LOCK).await;
+    let sql = || BLOCKED_QUERY.to_owned();
+    cancel(database, author, QueriesCall::on_db(sql()).untyped()).await;
+    cancel(database, author, QueriesCall::on_pool(sql()).untyped()).await;
+    cancel(database, author, QueriesCall::on_connection(sql()).untyped()).await;
+    cancel(database, author, QueriesCall::in_transaction(sql()).untyped()).await;
+}
+
+#[tokio::test]
+async fn end_of_an_attempt_cancels_its_query() {
+    let database = Postgres::database().await;
+    let (_cluster, author) = start(nodes(1), &database.url(), shop).await;
+    cancel_each_way(&database, &author).await;
+}
+
+#[tokio::test]
+async fn end_of_an_attempt_cancels_its_query_whatever_the_server_checks_by_itself() {
+    let database = Postgres::with(INATTENTIVE).await;
+    let (_cluster, author) = start(nodes(1), &database.url(), shop).await;
+    cancel_each_way(&database, &author).await;
+}
+
+#[tokio::test]
+async fn end_of_an_attempt_cancels_its_query_behind_a_pooler() {
+    // Otherwise, the setting of our session would work in session mode. sqlx cannot use the other modes of older poolers.
+    let database = Postgres::with(INATTENTIVE).await;
+    let (_bouncer, port) = database.bouncer_with("pool_mode = session\ndefault_pool_size = 30").await;
+    let (_cluster, author) = start(nodes(1), &database.url_at(port), shop).await;
+    cancel_each_way(&database, &author).await;
+}
+
+#[tokio::test]
+async fn job_that_times_out_behind_a_pooler_takes_no_effect() {
+    let database = Postgres::with(INATTENTIVE).await;
+    database.sql("SET ROLE shop; CREATE TABLE effects (id int)").await;
+    let (_bouncer, port) = database.bouncer_with("pool_mode = session\ndefault_pool_size = 30").await;
+    let setup = nodes(1).set("delivery.timeout", "500ms").set("delivery.max_attempts", "1");
+    let (_cluster, author) = start(setup, &database.url_at(port), shop).await;
+    let lock = session(&database, LOCK).await;
+    let insert = "INSERT INTO effects SELECT 1 FROM pg_advisory_xact_lock(1)".to_owned();
+    author.jobs.enqueue(QueriesCall::on_pool(insert)).await.unwrap();
+    wait_for_blocked(&database, 1).await;
+    wait_for_blocked(&database, 0).await;
+    lock.close().await.unwrap();
+    assert_eq!(database.sql("SELECT count(*) FROM effects, pg_advisory_xact_lock(1)").await, ["0"]);
+}
+
+#[tokio::test]
+async fn node_cancels_the_query_of_an_interrupted_job_before_it_exits() {
+    let database = Postgres::with(INATTENTIVE).await;
+    let _lock = session(&database, LOCK).await;
+    let run_node = move || {
+        Runtime::new().unwrap().block_on(async {
+            let (mut cluster, author) = start(nodes(1).set("node.stop_timeout", "1s"), &database.url(), shop).await;
+            author.jobs.enqueue(QueriesCall::on_pool(BLOCKED_QUERY.to_owned())).await.unwrap();
+            wait_for_blocked(&database, 1).await;
+            assert_eq!(cluster.stop("n1").await.deliveries_interrupted, 1);
+        });
+        database
+    };
+    let database = spawn_blocking(run_node).await.unwrap();
+    wait_for_blocked(&database, 0).await;
+}
+
+#[tokio::test]
+async fn end_of_an_attempt_cancels_its_query_on_the_pool_of_the_application() {
+    let database = Postgres::database().await;
+    database.sql("SET ROLE shop; CREATE TABLE effects (id int)").await;
+    let url = format!("{}?application_name=mine", database.url());
+    let pool = PgPoolOptions::new().max_connections(1).connect_lazy(&url).unwrap();
+    let (_cluster, author) = start(nodes(1), &database.url(), move || shop().pool(pool.clone())).await;
+    let _lock = session(&database, LOCK).await;
+    cancel(&database, &author, QueriesCall::on_db(BLOCKED_QUERY.to_owned()).untyped()).await;
+
+    // This statement cannot run in a transaction.
+    author.jobs.enqueue(QueriesCall::on_db("VACUUM effects".to_owned())).await.unwrap();
+    wait_for_rows(&database, "SELECT vacuum_count FROM pg_stat_user_tables WHERE relname = 'effects'", &["1"]).await;
+    let name: String = sqlx::query_scalar("SHOW application_name").fetch_one(&author.db).await.unwrap();
+    assert_eq!(name, "mine");
+}
+
+#[tokio::test]
+async fn end_of_a_cron_run_cancels_its_query_on_the_pool_of_the_application() {
+    async fn report(context: outpost::Context, db: Db) -> Result<(), BoxError> {
+        let work = move || {
+            let db = db.clone();
+            async move { Ok(raw_sql(BLOCKED_QUERY).execute(&db).await.map(drop)?) }
+        };
+        context.cron("report", outpost::Cron::new("@yearly", "UTC")?, work).timeout(Duration::from_secs(2));
+        Ok(())
+    }
+    let database = Postgres::database().await;
+    let _lock = session(&database, LOCK).await;
+    let pool = PgPoolOptions::new().connect_lazy(&database.url()).unwrap();
+    let app = move || shop().pool(pool.clone()).add(Module::worker("reports", report));
+    let cluster = nodes(1).set("store.url", &database.url()).set("delivery.max_attempts", "1").start(app).await;
+    wait_for_rows(&database, "SELECT count(*) FROM outpost_jobs", &["1"]).await;
+    let retry = ChangeJobRequest { id: "cron:reports:report".to_owned(), ..ChangeJobRequest::default() };
+    cluster.any_admin().change_job(retry).await.unwrap();
+    wait_for_blocked(&database, 1).await;
+    wait_for_blocked(&database, 0).await;
+}
