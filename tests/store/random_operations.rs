@@ -16,7 +16,7 @@ use outpost_store::{
         claims::{ClaimPlan, ClaimRequest, KeyGrant, LimitGroup},
         output::{OutputAppend, OutputId},
         row::{JobRow, JobUpdate},
-        scans::JobFilter,
+        scans::{JobFilter, JobListFilter, Queues},
     },
     node_store::NodeStore,
     outbox_pages::PageRequest,
@@ -33,6 +33,10 @@ use crate::random_batches::{
 pub(crate) const CLUSTER: &str = "blue";
 /// A time so far in the future that the store's background tasks never find anything that has expired.
 const START: Timestamp = Timestamp(8_000_000_000_000);
+
+fn mail_jobs(key: &[u8]) -> JobListFilter {
+    JobListFilter { queues: Queues::StartingWith("/Mail/".to_owned()), key: key.to_vec() }
+}
 
 /// An operation that has run.
 pub(crate) struct Step {
@@ -252,7 +256,7 @@ impl RandomOperations {
     }
 
     async fn running_job(&mut self) -> Option<JobRow> {
-        let mut rows = self.store.database.unfinished_jobs(JobState::Running, None, 100).await.unwrap();
+        let mut rows = self.store.database.unfinished_jobs(JobState::Running, &mail_jobs(b""), 100).await.unwrap();
         rows.sort_by_key(|row| row.number);
         rows.choose(&mut self.rng).cloned()
     }
@@ -348,11 +352,13 @@ impl RandomOperations {
     async fn read_jobs(&mut self) -> Step {
         let id = job_id(&mut self.rng);
         let sequence = sequence_of(pick(&mut self.rng, &MODULES), pick(&mut self.rng, &KEYS));
+        let filter = mail_jobs(pick(&mut self.rng, &QUEUE_KEYS));
         let result = (
             unnumbered(self.store.job(&id).await.unwrap()),
             self.store.first_in_sequence(&sequence).await.unwrap(),
             sorted(self.store.count_jobs().await.unwrap()),
-            sorted(unnumbered(self.store.finished_jobs(None, None, 100).await.unwrap())),
+            sorted(unnumbered(self.store.finished_jobs(None, &filter, 100).await.unwrap())),
+            sorted(unnumbered(self.store.database.unfinished_jobs(JobState::Ready, &filter, 1000).await.unwrap())),
         );
         Step::new(format!("read {id} and the sequence {sequence:?}"), result)
     }

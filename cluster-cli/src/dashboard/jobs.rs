@@ -16,6 +16,7 @@ pub(super) async fn page(admin: &Admin, parameters: &QueryParameters) -> Result<
         method: parameters.text("method"),
         state: parameters.text("state"),
         limit: PAGE_SIZE,
+        ..JobsRequest::default()
     };
     match jobs::fetch(admin, request).await {
         Ok(listed) => Ok(json!(listed)),

@@ -14,7 +14,11 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tonic::Code;
 
-use super::{cron_name, fetch, require_complete, selection::DeliverySelection, summary::DeliverySummary};
+use super::{
+    fetch, require_complete,
+    selection::{DeliverySelection, delivery_filter},
+    summary::DeliverySummary,
+};
 use crate::{
     admin::Admin,
     args::{
@@ -27,8 +31,6 @@ use crate::{
     text::{dash, table, time},
 };
 
-/// The largest number of jobs that a node returns.
-const MAX_PAGE: u16 = 1000;
 const HEADERS: [&str; 10] = ["ID", "KIND", "METHOD", "STATE", "TIME", "KEY", "SCHEDULE", "ATTEMPTS", "NODE", "ERROR"];
 
 /// The jobs, calls and reminders that match the filters.
@@ -130,7 +132,7 @@ impl JobListing {
         let mut rows: Vec<JobRow> = self.jobs.iter().map(JobRow::of_job).collect();
         rows.extend(self.deliveries.iter().map(JobRow::of_delivery));
         if rows.is_empty() && self.is_truncated {
-            return format!("none of the first {MAX_PAGE} jobs match; add --method or --state to search the others\n");
+            return "the first jobs belong to modules that you have no permission for; add --module\n".to_owned();
         }
         if rows.is_empty() && has_backlog {
             return "calls that have no ID are only listed one by one once they have failed\n".to_owned();
@@ -156,28 +158,15 @@ impl JobListing {
 
 /// Returns the jobs in the jobs table that match the filters.
 async fn fetch_jobs(admin: &Admin, args: &JobListArgs) -> Result<JobsResponse, CliError> {
-    let FilterArgs { method, module, kind, key, name } = &args.filter;
-    // The node only filters by method and state, so we apply the other filters to as many jobs as it will return.
-    let needs_full_page = module.is_some() || kind.is_some() || key.is_some();
     let request = JobsRequest {
-        method: method.clone().unwrap_or_default(),
+        method: args.filter.method.clone().unwrap_or_default(),
         state: args.state.clone().unwrap_or_default(),
-        limit: if needs_full_page { MAX_PAGE } else { args.list.limit }.into(),
+        limit: args.list.limit.into(),
+        module: args.filter.module.clone().unwrap_or_default(),
+        filter: Some(delivery_filter(&args.filter)),
         ..JobsRequest::default()
     };
-    if kind.as_deref().is_some_and(|kind| !is_in_jobs_table(kind)) {
-        return Ok(JobsResponse::default());
-    }
-    let mut page = fetch(admin, request).await?;
-    page.jobs.retain(|job| {
-        module.as_ref().is_none_or(|module| job.module == *module)
-            && kind.as_ref().is_none_or(|kind| job_kind(job) == kind)
-            && key.as_ref().is_none_or(|key| job.key == *key)
-            && name.as_ref().is_none_or(|name| cron_name(&job.id).is_some_and(|(_, own)| own == name))
-    });
-    page.is_truncated |= page.jobs.len() > args.list.limit.into();
-    page.jobs.truncate(args.list.limit.into());
-    Ok(page)
+    fetch(admin, request).await
 }
 
 fn is_in_jobs_table(kind: &str) -> bool {
@@ -259,17 +248,5 @@ impl JobRow {
             dash(job.attempts.last().map_or("", |attempt| &attempt.node)),
             dash(&job.error),
         ]
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn partial_search_does_not_claim_that_nothing_matches() {
-        let text = |is_truncated| JobListing { is_truncated, ..JobListing::default() }.text(50, false);
-        assert_eq!(text(false), "no matching jobs found\n");
-        assert!(text(true).starts_with("none of the first 1000 jobs match"), "{}", text(true));
     }
 }

@@ -12,6 +12,14 @@ use tonic::Code;
 use super::summary::{DeliverySummary, unserved};
 use crate::{admin::Admin, args::job::FilterArgs, error::CliError, names};
 
+pub(super) fn delivery_filter(args: &FilterArgs) -> DeliveryFilter {
+    DeliveryFilter {
+        kind: args.kind.clone().unwrap_or_default(),
+        key: args.key.clone().unwrap_or_default(),
+        name: args.name.clone().unwrap_or_default(),
+    }
+}
+
 /// A selection of deliveries, translated into admin API parameters.
 #[derive(Debug, Default)]
 pub(crate) struct DeliverySelection {
@@ -53,12 +61,7 @@ impl DeliverySelection {
     }
 
     fn empty(args: &FilterArgs) -> Self {
-        let filter = DeliveryFilter {
-            kind: args.kind.clone().unwrap_or_default(),
-            key: args.key.clone().unwrap_or_default(),
-            name: args.name.clone().unwrap_or_default(),
-        };
-        Self { filter, ..Self::default() }
+        Self { filter: delivery_filter(args), ..Self::default() }
     }
 
     /// Adds the modules that can hold calls and reminders outside the jobs table.

@@ -6,15 +6,17 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 use auctions::{
     mail::Mailer,
     v1::{AuctionHandle, BidRequest, auction_server::AuctionCall},
 };
+use futures_util::future::try_join_all;
 use outpost::{App, BoxError, ConfigSources, Context, JobQueue, Module, RestartPolicy};
 use outpost_credentials::token::Token;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{cli::Shop, fake::FakeCluster};
 
@@ -280,6 +282,30 @@ async fn single_jobs_are_listed_shown_retried_and_cancelled() {
     let deleted = cli.run(&["entity", "delete", "--prefix", "acme/", "--yes"]).await;
     assert!(deleted.code == Some(0) && deleted.out.contains("outpost-jobs"), "{deleted:?}");
     assert!(deleted.err.lines().all(|line| line.contains("% done")), "{deleted:?}");
+}
+
+#[tokio::test]
+async fn filters_search_all_jobs() {
+    async fn schedule_bids(jobs: JobQueue<AuctionHandle>) -> Result<(), BoxError> {
+        let bid = AuctionCall::bid(&BidRequest { id: "mug".to_owned(), ..BidRequest::default() });
+        let bid = bid.after(Duration::from_secs(3600));
+        try_join_all((0..1001).map(|_| jobs.enqueue(bid.clone()))).await?;
+        Ok(())
+    }
+    let app = auctions::app().add(Module::worker("bidder", schedule_bids));
+    let cli =
+        Shop { node: app.start(&ConfigSources::on_free_ports().set("store.url", "sqlite::memory:")).await.unwrap() };
+    cli.until(&["job", "get", "cron:specials:nightly"], "scheduled").await;
+    cli.until(&["job", "list", "--state=scheduled", "--limit=1000"], "more not shown").await;
+    for filter in ["--kind=cron", "--module=specials"] {
+        let listed: Value =
+            cli.run(&["job", "list", "--state=scheduled", filter, "-o", "json"]).await.ok().parse().unwrap();
+        assert_eq!(
+            [&listed["jobs"][0]["id"], &listed["is_truncated"]],
+            [&json!("cron:specials:nightly"), &json!(false)]
+        );
+    }
+    assert_eq!(cli.run(&["job", "list", "--kind=job", "--key=none"]).await.ok(), "no matching jobs found\n");
 }
 
 #[tokio::test]

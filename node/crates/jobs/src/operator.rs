@@ -12,7 +12,7 @@ use outpost_store::{
     engine::StoreError,
     jobs::{
         row::{JobRow, NewJob},
-        scans::JobFilter,
+        scans::{JobFilter, JobListFilter, Queues},
     },
 };
 
@@ -20,12 +20,21 @@ use crate::{
     description::describe_to_operator,
     runner::{
         JobRunner,
-        queue_state::{cron_id, cron_name, is_reply_id},
+        queue_state::{CRON_PREFIX, cron_id, cron_name, is_reply_id},
     },
 };
 
 /// Maximum number of jobs that one statement changes.
 const CHUNK: usize = 1000;
+
+/// The jobs that an operator wants to see.
+#[derive(Clone, Copy)]
+pub struct JobQuery<'a> {
+    pub module: Option<&'a ModuleName>,
+    pub method: Option<&'a str>,
+    pub state: Option<JobState>,
+    pub selection: &'a DeliverySelector,
+}
 
 /// The jobs of one queue that an operator has selected.
 struct SelectedJobs {
@@ -74,22 +83,49 @@ impl JobRunner {
     }
 
     /// Lists up to `limit` jobs, starting with the unfinished ones.
-    pub async fn list(
-        &self,
-        method: Option<&str>,
-        state: Option<JobState>,
-        limit: usize,
-    ) -> Result<Vec<admin::Job>, StoreError> {
+    pub async fn list(&self, query: &JobQuery<'_>, limit: usize) -> Result<Vec<admin::Job>, StoreError> {
+        let key = query.selection.key.as_ref().map_or(&[][..], Key::as_bytes);
+        let queues = self.queues_of(query).into_iter();
+        let filters: Vec<_> = queues.map(|queues| JobListFilter { queues, key: key.to_vec() }).collect();
         let mut rows = Vec::new();
-        for listed in JobState::ALL {
-            if !listed.is_finished() && state.is_none_or(|state| state == listed) {
-                rows.extend(self.store.database.unfinished_jobs(listed, method, limit - rows.len()).await?);
+        for state in JobState::ALL {
+            if !state.is_finished() && query.state.is_none_or(|wanted| wanted == state) {
+                for filter in &filters {
+                    rows.extend(self.store.database.unfinished_jobs(state, filter, limit - rows.len()).await?);
+                }
             }
         }
-        if state.is_none_or(JobState::is_finished) {
-            rows.extend(self.store.finished_jobs(state, method, limit - rows.len()).await?);
+        if query.state.is_none_or(JobState::is_finished) {
+            for filter in &filters {
+                rows.extend(self.store.finished_jobs(query.state, filter, limit - rows.len()).await?);
+            }
         }
         Ok(rows.into_iter().map(|row| self.describe(row)).collect())
+    }
+
+    /// Returns the queues that can have the jobs of a query.
+    fn queues_of(&self, query: &JobQuery<'_>) -> Vec<Queues> {
+        let JobQuery { module, method, selection, .. } = *query;
+        let mut queues = Vec::new();
+        if selection.has_kind(DeliveryKind::Job) && selection.name.is_none() {
+            match (method, module) {
+                (Some(method), _) if module.is_some_and(|module| module != self.module_of(method)) => {}
+                (Some(method), _) => queues.push(Queues::Named(method.to_owned())),
+                (None, Some(module)) => {
+                    let services = self.routes.receivers.iter().filter(|(_, owner)| *owner == module.as_str());
+                    queues.extend(services.map(|(service, _)| Queues::StartingWith(format!("/{service}/"))));
+                }
+                (None, None) => queues.push(Queues::StartingWith("/".to_owned())),
+            }
+        }
+        if selection.has_kind(DeliveryKind::Cron) && method.is_none() {
+            queues.push(match (module, &selection.name) {
+                (Some(module), Some(name)) => Queues::Named(cron_id(module.as_str(), name)),
+                (Some(module), None) => Queues::StartingWith(cron_id(module.as_str(), "")),
+                (None, _) => Queues::StartingWith(CRON_PREFIX.to_owned()),
+            });
+        }
+        queues
     }
 
     /// Cancels a job. Returns `false` if it has finished, or its outcome has been decided.

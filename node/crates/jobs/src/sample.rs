@@ -4,7 +4,11 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use outpost_proto::delivery::JobState;
-use outpost_store::{database::StoreDatabase, engine::StoreError};
+use outpost_store::{
+    database::StoreDatabase,
+    engine::StoreError,
+    jobs::scans::{JobListFilter, Queues},
+};
 
 use crate::runner::queue_state::is_reply_id;
 
@@ -37,8 +41,9 @@ pub async fn stored_calls(
         methods.insert(method);
     }
     for method in methods {
+        let filter = JobListFilter { queues: Queues::Named(method.clone()), key: Vec::new() };
         for state in [JobState::Scheduled, JobState::Ready, JobState::Running] {
-            for row in database.unfinished_jobs(state, Some(&method), CALLS as usize).await? {
+            for row in database.unfinished_jobs(state, &filter, CALLS as usize).await? {
                 let is_reply = is_reply_id(&row.job.id);
                 calls.push(StoredCall { method: method.clone(), request: row.job.payload.request, is_reply });
             }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// Start of the ID of a cron job, which is also the name of its queue.
-const CRON_PREFIX: &str = "cron:";
+pub(crate) const CRON_PREFIX: &str = "cron:";
 /// Start of the ID of a job that delivers a reply.
 pub(crate) const REPLY_PREFIX: &str = "reply:";
 

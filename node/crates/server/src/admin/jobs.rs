@@ -1,7 +1,7 @@
 //! Admin API handlers that list, retry and cancel jobs. Jobs are rows in the store, so any node can serve these requests.
 
 use outpost_call::host::deliveries::DeliverySelector;
-use outpost_jobs::runner::JobRunner;
+use outpost_jobs::{operator::JobQuery, runner::JobRunner};
 use outpost_placement::Notice;
 use outpost_proto::{
     admin::v1::{
@@ -55,7 +55,14 @@ impl AdminService {
             return Err(AdminError::UnknownJobState(request.state.clone()));
         }
         let limit = if request.limit == 0 { DEFAULT_LIMIT } else { MAX_LIMIT.min(request.limit as usize) };
-        let mut jobs = in_store(self.runner()?.list(method.as_deref(), state, limit + 1)).await?;
+        let module = if request.module.is_empty() {
+            None
+        } else {
+            Some(self.module_for(operator, &self.state(), &request.module)?)
+        };
+        let selection = DeliverySelector::new(request.filter.as_ref(), false);
+        let query = JobQuery { module: module.as_ref(), method: method.as_deref(), state, selection: &selection };
+        let mut jobs = in_store(self.runner()?.list(&query, limit + 1)).await?;
         let is_truncated = jobs.len() > limit;
         jobs.truncate(limit);
         jobs.retain(|job| operator.may_change(&module_of(job)).is_ok());

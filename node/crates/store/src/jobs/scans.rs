@@ -67,6 +67,36 @@ pub struct JobFilter<'a> {
     pub only_failed: bool,
 }
 
+/// Selects the jobs to list.
+#[derive(Debug, Clone)]
+pub struct JobListFilter {
+    pub queues: Queues,
+    /// The key of the jobs or of their sender, or an empty vector.
+    pub key: Vec<u8>,
+}
+
+/// The names of some queues.
+#[derive(Debug, Clone)]
+pub enum Queues {
+    Named(String),
+    /// The prefix ends with a separator, which is `/` or `:`.
+    StartingWith(String),
+}
+
+impl JobListFilter {
+    /// Returns the first and the last queue, the key and the limit.
+    fn values(&self, limit: usize) -> Vec<StoreValue> {
+        let (first, last) = match &self.queues {
+            Queues::Named(name) => (name.clone(), name.clone()),
+            Queues::StartingWith(prefix) => {
+                let (parent, separator) = prefix.split_at(prefix.len() - 1);
+                (prefix.clone(), format!("{parent}{}", char::from(separator.as_bytes()[0] + 1)))
+            }
+        };
+        vec![first.as_str().into(), last.as_str().into(), self.key.as_slice().into(), (limit as i64).into()]
+    }
+}
+
 /// The identity of a job, and the keys that tie it to a tenant.
 #[derive(Debug)]
 pub struct JobKeys {
@@ -196,21 +226,22 @@ impl NodeStore {
         rows.into_iter().map(|mut row| row.text()).collect()
     }
 
-    /// Returns the finished jobs that are kept the longest, optionally only those in one state and queue.
+    /// Returns the finished jobs that are kept the longest, optionally only those in one state.
     pub async fn finished_jobs(
         &self,
         state: Option<JobState>,
-        queue: Option<&str>,
+        filter: &JobListFilter,
         limit: usize,
     ) -> Result<Vec<JobRow>, StoreError> {
         const READ: &str = concat!(
             "SELECT ",
             job_columns!(),
-            " FROM outpost_jobs WHERE expires_ms > 0 AND ($1 = '' OR state = $1) AND ($2 = '' OR queue = $2) \
-             ORDER BY expires_ms DESC LIMIT $3"
+            " FROM outpost_jobs WHERE expires_ms > 0 AND queue BETWEEN $1 AND $2 \
+             AND (length($3) = 0 OR key = $3 OR sender_key = $3) AND ($5 = '' OR state = $5) \
+             ORDER BY expires_ms DESC LIMIT $4"
         );
-        let state = state.map_or("", JobState::as_str);
-        let values = vec![state.into(), queue.unwrap_or_default().into(), (limit as i64).into()];
+        let mut values = filter.values(limit);
+        values.push(state.map_or("", JobState::as_str).into());
         let [rows] = self.transact(SqlTransaction::default().read(READ, values)).await?;
         rows.into_iter().map(JobRow::read).collect()
     }
@@ -276,18 +307,16 @@ impl StoreDatabase {
     pub async fn unfinished_jobs(
         &self,
         state: JobState,
-        queue: Option<&str>,
+        filter: &JobListFilter,
         limit: usize,
     ) -> Result<Vec<JobRow>, StoreError> {
         let read = by_state!(
             state,
             job_columns!(),
-            "queue BETWEEN $1 AND $2",
-            " ORDER BY queue, key, priority DESC, number LIMIT $3",
-            " ORDER BY queue, due_ms LIMIT $3"
+            "queue BETWEEN $1 AND $2 AND (length($3) = 0 OR key = $3 OR sender_key = $3)",
+            " ORDER BY queue, key, priority DESC, number LIMIT $4",
+            " ORDER BY queue, due_ms LIMIT $4"
         );
-        // The names of queues start with a slash or a letter.
-        let values = vec![queue.unwrap_or("").into(), queue.unwrap_or("~").into(), (limit as i64).into()];
-        self.query(read, values).await?.into_iter().map(JobRow::read).collect()
+        self.query(read, filter.values(limit)).await?.into_iter().map(JobRow::read).collect()
     }
 }
