@@ -13,7 +13,8 @@ use outpost_proto::{
 };
 use outpost_store::{
     batch::{CollectionEdits, EntityChange, IndexAction, IndexEdit, Row, RowEdit, RowValue, StoredResponse},
-    entry::{EntryId, EntryUpdate, OutboxEntry, OutboxReport},
+    delivery::{DeliveryId, DeliveryReport, DeliveryUpdate},
+    entry::OutboxEntry,
     jobs::row::{CancelledJob, JobPayload, NewJob},
 };
 use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom as _};
@@ -71,7 +72,7 @@ pub(crate) struct RandomBatch<'a> {
     pub(crate) rng: &'a mut StdRng,
     pub(crate) now: Timestamp,
     /// The outbox entries that any batch has tried to insert, oldest first.
-    pub(crate) entries: &'a mut Vec<EntryId>,
+    pub(crate) entries: &'a mut Vec<DeliveryId>,
     /// Names of everything that an earlier write of this batch has touched.
     pub(crate) touched: BTreeSet<String>,
 }
@@ -157,7 +158,7 @@ impl RandomBatch<'_> {
     fn add_messages(&mut self, module: &str, change: &mut EntityChange) {
         let key = change.key.as_bytes();
         if self.rng.random_bool(0.5) {
-            let id = EntryId {
+            let id = DeliveryId {
                 module: module.to_owned(),
                 receiver: LANE.to_owned(),
                 stream: key.to_vec(),
@@ -166,7 +167,7 @@ impl RandomBatch<'_> {
                 hash: change.key.key_hash().into(),
                 method: QUEUES[0].to_owned(),
                 reply_to: pick(self.rng, &["", "/Cart/sent"]).to_owned(),
-                ..EntryId::default()
+                ..DeliveryId::default()
             };
             self.reserve(format!("entry {}", id.number));
             self.entries.push(id.clone());
@@ -192,35 +193,35 @@ impl RandomBatch<'_> {
     }
 
     /// Returns the end of the job or outbox entry that has triggered a change.
-    fn taken(&mut self) -> Option<OutboxReport> {
+    fn taken(&mut self) -> Option<DeliveryReport> {
         let id = if self.rng.random_bool(0.5) {
             self.recent_entry()?
         } else {
             let reply_to = pick(self.rng, &["", "/Cart/sent"]).to_owned();
-            EntryId { job: self.job_id()?, nonce: 7, reply_to, ..EntryId::default() }
+            DeliveryId { job: self.job_id()?, nonce: 7, reply_to, ..DeliveryId::default() }
         };
         Some(self.end(id))
     }
 
     /// Returns the result of an attempt to deliver an outbox entry.
-    pub(crate) fn report(&mut self) -> Option<OutboxReport> {
+    pub(crate) fn report(&mut self) -> Option<DeliveryReport> {
         let id = self.recent_entry()?;
         if self.rng.random_bool(0.6) {
             return Some(self.end(id));
         }
         let is_dead_letter = self.rng.random_bool(0.3);
         let attempts = Attempts { count: 1, is_dead_letter, retry_ms: self.now.0 + 1000, ..Attempts::default() };
-        Some(OutboxReport { id, update: EntryUpdate::Attempts(attempts) })
+        Some(DeliveryReport { id, update: DeliveryUpdate::Attempts(attempts) })
     }
 
-    fn recent_entry(&mut self) -> Option<EntryId> {
+    fn recent_entry(&mut self) -> Option<DeliveryId> {
         let id = self.entries[self.entries.len().saturating_sub(6)..].choose(self.rng)?.clone();
         self.reserve(format!("entry {}", id.number)).then_some(id)
     }
 
-    fn end(&mut self, id: EntryId) -> OutboxReport {
+    fn end(&mut self, id: DeliveryId) -> DeliveryReport {
         let reply = Reply { outcome: Some(Outcome::Done(bytes(self.rng).into())), ..Reply::default() };
-        let update = if id.has_reply() { EntryUpdate::Reply(reply) } else { EntryUpdate::Delete };
-        OutboxReport { id, update }
+        let update = if id.has_reply() { DeliveryUpdate::Reply(reply) } else { DeliveryUpdate::Delete };
+        DeliveryReport { id, update }
     }
 }

@@ -9,8 +9,9 @@ use outpost_proto::{
 };
 use outpost_store::{
     batch::{CommitMarker, FencingToken, WriteBatch, WriteRequest},
+    delivery::DeliveryId,
     engine::EntityLookup,
-    entry::{EntryId, REPLY_LANE},
+    entry::REPLY_LANE,
     fence::{Claimant, FenceClaim},
     jobs::{
         claims::{ClaimPlan, ClaimRequest, KeyGrant, LimitGroup},
@@ -82,7 +83,7 @@ pub(crate) struct RandomOperations {
     last_commit: CommitMarker,
     /// The tokens of each module's owners, oldest first.
     tokens: [Vec<Arc<FencingToken>>; 2],
-    entries: Vec<EntryId>,
+    entries: Vec<DeliveryId>,
 }
 
 impl RandomOperations {

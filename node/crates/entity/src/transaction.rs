@@ -28,7 +28,7 @@ use outpost_call::context::{
     error_marks::is_committed,
 };
 use outpost_core::machine::probes::{self, SafetyRule};
-use outpost_store::{batch::StoredResponse, entry::OutboxReport};
+use outpost_store::{batch::StoredResponse, delivery::DeliveryReport};
 use tonic::Status;
 
 use crate::{
@@ -56,7 +56,7 @@ pub(crate) struct DedupeRecords {
     /// The call that `response` belongs to, for which a refusal is stored instead if a unique value is taken.
     pub(crate) call: Option<Box<IdentifiedCall>>,
     /// Outbox entry that triggered the call, which the commit deletes or turns into a reply.
-    pub(crate) taken: Option<OutboxReport>,
+    pub(crate) taken: Option<DeliveryReport>,
 }
 
 /// The point at which a commit releases the entity's lock.

@@ -19,8 +19,8 @@ use outpost_proto::{
     text::with_causes,
 };
 use outpost_store::{
+    delivery::DeliveryId,
     engine::StoreError,
-    entry::EntryId,
     jobs::row::{JobPayload, JobRow, NewJob},
 };
 use tokio::time::{Instant, sleep, timeout};
@@ -47,7 +47,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Makes one run of a cron job, given the attempt's identity.
-pub type CronWork = Box<dyn Fn(EntryId) -> BoxFuture<'static, Result<CallResult, BoxError>> + Send + Sync>;
+pub type CronWork = Box<dyn Fn(DeliveryId) -> BoxFuture<'static, Result<CallResult, BoxError>> + Send + Sync>;
 
 /// The [`CronScheduler`] of a node.
 pub struct JobScheduler;
@@ -155,11 +155,11 @@ impl CronExecutor {
     }
 
     /// Runs the job's code for as long as the node holds the lease of the given term.
-    async fn run_leased(&self, entry: EntryId, term: u64) -> Result<CallResult, ExecutionError> {
+    async fn run_leased(&self, delivery: DeliveryId, term: u64) -> Result<CallResult, ExecutionError> {
         let context = &self.engine.context;
         let lease = context.tasks.gate().lease();
         let mut run =
-            AssertUnwindSafe(context.trace(self.name, async { (self.work)(entry).await }).boxed()).catch_unwind();
+            AssertUnwindSafe(context.trace(self.name, async { (self.work)(delivery).await }).boxed()).catch_unwind();
         // Check the lease before every poll, so that the run makes no progress once another host may have taken over.
         let mut leased = poll_fn(|cx| {
             if !lease.holds(term) {
@@ -230,7 +230,7 @@ impl JobExecutor for CronExecutor {
         };
         let mut call = CallContext::default();
         call.deadline = Instant::now().checked_add(request.timeout);
-        let result = call.around(self.run_leased(request.entry.clone(), term)).await;
+        let result = call.around(self.run_leased(request.delivery.clone(), term)).await;
         if let Err(ExecutionError { error: DeliveryError::Failed(error), .. }) = &result {
             tasks.supervisor().task_failed(self.name, error);
         }

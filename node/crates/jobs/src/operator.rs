@@ -85,7 +85,7 @@ impl JobRunner {
     /// Lists up to `limit` jobs, starting with the unfinished ones.
     pub async fn list(&self, query: &JobQuery<'_>, limit: usize) -> Result<Vec<admin::Job>, StoreError> {
         let key = query.selection.key.as_ref().map_or(&[][..], Key::as_bytes);
-        let queues = self.queues_of(query).into_iter();
+        let queues = self.selected_queues(query).into_iter();
         let filters: Vec<_> = queues.map(|queues| JobListFilter { queues, key: key.to_vec() }).collect();
         let mut rows = Vec::new();
         for state in JobState::ALL {
@@ -104,7 +104,7 @@ impl JobRunner {
     }
 
     /// Returns the queues that can have the jobs of a query.
-    fn queues_of(&self, query: &JobQuery<'_>) -> Vec<Queues> {
+    fn selected_queues(&self, query: &JobQuery<'_>) -> Vec<Queues> {
         let JobQuery { module, method, selection, .. } = *query;
         let mut queues = Vec::new();
         if selection.has_kind(DeliveryKind::Job) && selection.name.is_none() {

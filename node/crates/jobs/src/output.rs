@@ -11,7 +11,7 @@ use futures_util::{
 };
 use http::HeaderMap;
 use outpost_call::context::{chain, reads::ReadLog};
-use outpost_module::{FactoryInputs, Parameter, Requirements, service::metadata::delivered_entry};
+use outpost_module::{FactoryInputs, Parameter, Requirements, service::metadata::delivery_id};
 use outpost_proto::delivery::JobState;
 use outpost_store::jobs::output::OutputId;
 use parking_lot::Mutex;
@@ -136,22 +136,22 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> JobOutput<T> {
                 return Ok(OutputWriter { job: JobId::from("detached".to_owned()), earlier, sink });
             }
         };
-        let entry = delivered_entry(&MetadataMap::from_headers(metadata.as_ref().clone())).unwrap_or_default();
-        if entry.job.is_empty() {
+        let delivery = delivery_id(&MetadataMap::from_headers(metadata.as_ref().clone())).unwrap_or_default();
+        if delivery.job.is_empty() {
             return Err(Status::failed_precondition(
                 "cannot open a job's output, because this call is not a job; enqueue it with a `JobQueue`",
             ));
         }
-        let local = runner.claims.lock().attempts.get(&(entry.job.clone(), entry.claim)).cloned();
+        let local = runner.claims.lock().attempts.get(&(delivery.job.clone(), delivery.claim)).cloned();
         let is_remote = local.is_none();
         let output = match local {
             Some(output) => output,
-            None => remote_output(runner, &entry.job, entry.claim).await?,
+            None => remote_output(runner, &delivery.job, delivery.claim).await?,
         };
         let (chunks, writer) = output.open(&runner.store, &runner.output_notices).await?;
         let earlier = decode_all(chunks.iter().map(|chunk| &chunk.json))?;
         let sink = OutputSink::Attempt { runner: Arc::clone(runner), output, writer, is_remote };
-        Ok(OutputWriter { job: entry.job.into(), earlier, sink })
+        Ok(OutputWriter { job: delivery.job.into(), earlier, sink })
     }
 
     /// Returns a stream of a job's chunks and their positions, starting after the position `after`.

@@ -7,8 +7,9 @@ use outpost_core::config::SchemaName;
 use outpost_proto::shard::AsKey as _;
 use outpost_store::{
     batch::{CommitResult, EntityChange, FencingToken, IndexEdit, Row as EntityRow, RowEdit, SkipReason, WriteBatch},
+    delivery::{DeliveryId, DeliveryReport},
     engine::sql_time,
-    entry::{EntryId, OutboxEntry, OutboxReport},
+    entry::OutboxEntry,
     jobs::row::NewJob,
 };
 use tokio_postgres::{
@@ -31,7 +32,7 @@ impl<'a> CommitArguments<'a> {
         self.add(kind, rows.iter().map(value).collect::<Vec<T>>());
     }
 
-    fn ids<R>(&mut self, rows: &[R], id: impl Fn(&R) -> &'a EntryId) {
+    fn ids<R>(&mut self, rows: &[R], id: impl Fn(&R) -> &'a DeliveryId) {
         self.column(Type::TEXT_ARRAY, rows, |row| &id(row).module);
         self.column(Type::INT8_ARRAY, rows, |row| i64::from(id(row).hash()));
         self.column(Type::TEXT_ARRAY, rows, |row| &id(row).receiver);
@@ -97,7 +98,7 @@ impl<'a> CommitArguments<'a> {
 struct OutboxEdit<'a> {
     fencing_token: usize,
     change: Option<usize>,
-    report: &'a OutboxReport,
+    report: &'a DeliveryReport,
 }
 
 /// Converts a zero-based index to a one-based SQL array index.

@@ -44,12 +44,13 @@ use outpost_proto::{id::Timestamp, shard::AsKey as _};
 use outpost_store::{
     batch::{BatchPosition, CommitMarker, CommitResult, EntityChange, Row, SkipReason, StoredResponse, WriteBatch},
     condition::StoreIdentity,
+    delivery::{DeliveryId, DeliveryReport},
     dialect::{self, Dialect},
     engine::{
         ALLOCATE_BLOCK, Columns, EntityLookup, LookupResult, SqlTransaction, Statement, StatementKind, StoreEngine,
         StoreError, StoreSession, StoreValue, sql_time,
     },
-    entry::{EntryId, OutboxEntry, OutboxReport, REPLY_LANE},
+    entry::{OutboxEntry, REPLY_LANE},
     jobs::row::NewJob,
     pacing::Pace,
     placement_log::LogScript,
@@ -593,7 +594,7 @@ fn apply_change(
     Ok(None)
 }
 
-fn has_entry(sql: &Connection, id: &EntryId) -> rusqlite::Result<bool> {
+fn has_entry(sql: &Connection, id: &DeliveryId) -> rusqlite::Result<bool> {
     const FIND: &str = "SELECT 1 FROM outpost_outbox WHERE module = ?1 AND hash = ?2 AND receiver = ?3 AND stream = ?4 \
                         AND number = ?5 AND nonce = ?6";
     const FIND_JOB: &str = "SELECT 1 FROM outpost_jobs WHERE id = ?1 AND nonce = ?2 AND mark = 0 AND expires_ms = 0";
@@ -604,7 +605,7 @@ fn has_entry(sql: &Connection, id: &EntryId) -> rusqlite::Result<bool> {
 }
 
 /// Applies a report. Returns `true` if its entry existed.
-fn apply_report(sql: &Connection, report: &OutboxReport, now: Timestamp) -> rusqlite::Result<bool> {
+fn apply_report(sql: &Connection, report: &DeliveryReport, now: Timestamp) -> rusqlite::Result<bool> {
     macro_rules! on_entry {
         ($action:literal) => {
             concat!(

@@ -6,7 +6,7 @@ use futures_util::FutureExt as _;
 use outpost_core::BoxError;
 use outpost_jobs::delivery::saved_call::CallResult;
 use outpost_module::cron::{Cron, CronJob};
-use outpost_store::entry::EntryUpdate;
+use outpost_store::delivery::DeliveryUpdate;
 
 use crate::{Db, Tx, delivery::DeliveryTx};
 
@@ -56,13 +56,13 @@ impl Db {
     {
         let context = self.context().expect("a cron job needs the `Db` that a module's factory has taken");
         let db = self.clone();
-        let run = move |entry| {
+        let run = move |delivery| {
             let db = db.clone();
             let work = work.clone();
             async move {
-                let mut attempt = DeliveryTx::begin(&db, entry).await?;
+                let mut attempt = DeliveryTx::begin(&db, delivery).await?;
                 attempt.tx().failover().guard(pin!(call(work, attempt.tx()))).await?;
-                attempt.commit(EntryUpdate::Delete).await?;
+                attempt.commit(DeliveryUpdate::Delete).await?;
                 Ok(CallResult::Taken(None))
             }
             .boxed()

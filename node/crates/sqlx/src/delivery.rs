@@ -9,7 +9,7 @@ use data_encoding::HEXLOWER;
 use outpost_call::context::{deadline, error::CallError};
 use outpost_core::machine::clock;
 use outpost_migrate::text::{code, literal};
-use outpost_store::entry::{EntryId, EntryUpdate, OutboxReport};
+use outpost_store::delivery::{DeliveryId, DeliveryReport, DeliveryUpdate};
 use sqlx::AssertSqlSafe;
 use tokio::time::{Instant, timeout_at};
 
@@ -27,15 +27,16 @@ const DEFAULT_WAIT: Duration = Duration::from_secs(15);
 
 pub(crate) struct DeliveryTx {
     tx: AttemptTx,
-    entry: EntryId,
+    delivery: DeliveryId,
 }
 
 impl DeliveryTx {
     /// Waits for a connection for up to a quarter of the attempt's time. An error doesn't count as a failed attempt.
-    pub(crate) async fn begin(db: &Db, entry: EntryId) -> Result<Self, CallError> {
+    pub(crate) async fn begin(db: &Db, delivery: DeliveryId) -> Result<Self, CallError> {
         let remaining = deadline::remaining();
         let wait_until = Instant::now() + remaining.map_or(DEFAULT_WAIT, |remaining| remaining / 4);
-        let Ok(Ok(permit)) = timeout_at(wait_until, db.pools().delivery_permits().acquire(&entry.method)).await else {
+        let Ok(Ok(permit)) = timeout_at(wait_until, db.pools().delivery_permits().acquire(&delivery.method)).await
+        else {
             return Err(CallError::NoTransaction("other jobs are using their half of `sql.max_connections`"));
         };
         let tag = SessionTag::new(db.pool().connect_options());
@@ -45,7 +46,7 @@ impl DeliveryTx {
             statement += &format!("; SET LOCAL idle_in_transaction_session_timeout = {limit_ms}");
         }
         match timeout_at(wait_until, db.begin_with(AssertSqlSafe(statement))).await {
-            Ok(Ok(tx)) => Ok(Self { tx: AttemptTx::new(tx, tag, permit), entry }),
+            Ok(Ok(tx)) => Ok(Self { tx: AttemptTx::new(tx, tag, permit), delivery }),
             Ok(Err(error)) => Err(no_transaction(&error)),
             Err(_) => Err(no_transaction(&sqlx::Error::PoolTimedOut)),
         }
@@ -55,17 +56,17 @@ impl DeliveryTx {
         self.tx.get_mut()
     }
 
-    pub(crate) fn entry(&self) -> &EntryId {
-        &self.entry
+    pub(crate) fn delivery(&self) -> &DeliveryId {
+        &self.delivery
     }
 
     /// Commits along with the end of the delivery. Returns `false`, and rolls back, if the attempt is obsolete.
-    pub(crate) async fn commit(mut self, update: EntryUpdate) -> Result<bool, sqlx::Error> {
+    pub(crate) async fn commit(mut self, update: DeliveryUpdate) -> Result<bool, sqlx::Error> {
         let schema = self.tx.get_mut().schema();
-        let report = OutboxReport { id: self.entry, update };
+        let report = DeliveryReport { id: self.delivery, update };
         let data = report.reply_suffix().as_deref().map(<[u8]>::to_vec);
         let reply = data.is_some().then_some(STAGED_DATA);
-        let EntryId { job, claim, module, hash, receiver, stream, number, nonce, reply_to, .. } = &report.id;
+        let DeliveryId { job, claim, module, hash, receiver, stream, number, nonce, reply_to, .. } = &report.id;
         let sql = if job.is_empty() {
             format!(
                 "SELECT \"{schema}\".outpost_end_entry({}, {hash}, {}, {}, {number}, {nonce}, {}, {}, {})",

@@ -13,7 +13,7 @@ use outpost_call::context::{
     error::CallError,
     error_marks::is_committed,
     fingerprint::{Fingerprint, hash},
-    headers::{OUTBOX_REPLIED, OUTBOX_TAKEN},
+    headers::{DELIVERY_ENDED, DELIVERY_REPLIED},
     retry_id::RetryId,
     stored_result::is_final,
     wire::{Decode, Encode},
@@ -24,10 +24,10 @@ use outpost_module::{
     service::{
         envelope::{JsonRequest, MethodArgs},
         error::hide_cause,
-        metadata::delivered_entry,
+        metadata::delivery_id,
     },
 };
-use outpost_store::entry::{EntryId, EntryUpdate};
+use outpost_store::delivery::{DeliveryId, DeliveryUpdate};
 use parking_lot::Mutex;
 use tonic::{Request, Response, Status, metadata::MetadataMap};
 
@@ -78,8 +78,8 @@ impl<S> WithDb<S> {
             return Err(Status::internal(format!("`{path}` takes a `Tx`, so its service has to run in a node")));
         };
         // A method may have forwarded the metadata of its own delivery.
-        if let Some(entry) = delivered_entry(request.metadata()).filter(|entry| entry.method == path) {
-            let attempt = DeliveryTx::begin(db, entry).await.map_err(CallError::into_sourced_status)?;
+        if let Some(delivery) = delivery_id(request.metadata()).filter(|delivery| delivery.method == path) {
+            let attempt = DeliveryTx::begin(db, delivery).await.map_err(CallError::into_sourced_status)?;
             return Ok(Begun::Run(MethodTx { path, kind: CallKind::Delivery(attempt) }));
         }
         let record = self.result_record(request)?;
@@ -161,14 +161,14 @@ impl MethodTx {
         let mut headers = MetadataMap::new();
         match self.kind {
             CallKind::Delivery(attempt) => {
-                let nonce = attempt.entry().nonce;
-                let has_reply = attempt.entry().has_reply();
-                let update = end_of_call(attempt.entry(), result)?;
+                let nonce = attempt.delivery().nonce;
+                let has_reply = attempt.delivery().has_reply();
+                let update = end_of_call(attempt.delivery(), result)?;
                 let is_applied = attempt.commit(update).await.map_err(failed)?;
-                headers.insert(OUTBOX_TAKEN, nonce.into());
+                headers.insert(DELIVERY_ENDED, nonce.into());
                 // Otherwise, the stored reply has the outcome of another attempt, and the sender has to read it.
                 if has_reply && is_applied {
-                    headers.insert(OUTBOX_REPLIED, nonce.into());
+                    headers.insert(DELIVERY_REPLIED, nonce.into());
                 }
             }
             CallKind::Direct(tx) => tx.commit().await.map_err(failed)?,
@@ -181,9 +181,9 @@ impl MethodTx {
     }
 }
 
-fn end_of_call(entry: &EntryId, result: Result<Vec<u8>, Status>) -> Result<EntryUpdate, Status> {
-    if !entry.has_reply() {
-        return Ok(EntryUpdate::Delete);
+fn end_of_call(delivery: &DeliveryId, result: Result<Vec<u8>, Status>) -> Result<DeliveryUpdate, Status> {
+    if !delivery.has_reply() {
+        return Ok(DeliveryUpdate::Delete);
     }
     let outcome = match result {
         Ok(response) => {
@@ -192,7 +192,7 @@ fn end_of_call(entry: &EntryId, result: Result<Vec<u8>, Status>) -> Result<Entry
         }
         Err(status) => Outcome::Failed(status),
     };
-    Ok(EntryUpdate::Reply(outcome.to_wire(&entry.method)))
+    Ok(DeliveryUpdate::Reply(outcome.to_wire(&delivery.method)))
 }
 
 fn failure(path: &str, error: &sqlx::Error) -> Status {

@@ -22,7 +22,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     condition::StoreIdentity,
-    entry::{OutboxEntry, OutboxReport},
+    delivery::DeliveryReport,
+    entry::OutboxEntry,
     jobs::row::{CancelledJob, NewJob},
 };
 
@@ -170,7 +171,7 @@ pub struct EntityChange {
     /// The outbox entry or job that triggered the call, which ends along with the change.
     ///
     /// If it has ended already, the call is a duplicate and the change is skipped (INV-13).
-    pub taken: Option<OutboxReport>,
+    pub taken: Option<DeliveryReport>,
     pub index_edits: Vec<IndexEdit>,
     pub collections: CollectionEdits,
 }
@@ -240,7 +241,7 @@ impl EntityChange {
         let sent: usize = self.sent.iter().map(|entry| entry.size()).sum();
         let entries: usize = self.all_index_edits().map(IndexEdit::size).sum();
         let rows: usize = self.collections.rows.iter().map(RowEdit::size).sum();
-        let taken = self.taken.as_ref().map_or(0, OutboxReport::size);
+        let taken = self.taken.as_ref().map_or(0, DeliveryReport::size);
         let jobs: usize = self.jobs.iter().map(NewJob::size).sum();
         self.key.as_bytes().len() + row + response + sent + jobs + taken + entries + rows
     }
@@ -253,7 +254,7 @@ pub struct WriteRequest {
     pub fencing_token: Option<Arc<FencingToken>>,
     /// The change to apply. If `None`, the fence is checked but no entity is written.
     pub change: Option<Arc<EntityChange>>,
-    pub reports: Option<Arc<[OutboxReport]>>,
+    pub reports: Option<Arc<[DeliveryReport]>>,
     /// A job to enqueue, which needs no fence.
     pub job: Option<Arc<NewJob>>,
 }
@@ -269,7 +270,7 @@ pub struct WriteBatch {
     /// The changes, each paired with an index into `fencing_tokens`.
     pub changes: Vec<(usize, Arc<EntityChange>)>,
     /// The outbox updates, each paired with an index into `fencing_tokens`.
-    pub reports: Vec<(usize, Arc<[OutboxReport]>)>,
+    pub reports: Vec<(usize, Arc<[DeliveryReport]>)>,
     /// The new jobs that don't belong to a change.
     pub jobs: Vec<Arc<NewJob>>,
 }

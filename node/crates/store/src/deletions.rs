@@ -14,8 +14,9 @@ use outpost_proto::{
 use crate::{
     batch::FencingToken,
     database::{LimitedDelete, StoreDatabase, limited_delete},
+    delivery::DeliveryId,
     engine::{StoreError, StoreValue, sql_time},
-    entry::{DEADLINE_STREAM_LEN, EntryId, REPLY_LANE},
+    entry::{DEADLINE_STREAM_LEN, REPLY_LANE},
     envelope::REPLY_TO_KEY,
     index_stamps::KEY_INDEX_DEFINITION,
     range_read::prefix_end,
@@ -179,7 +180,7 @@ impl StoreDatabase {
         ];
         let mut steps = Vec::new();
         for mut row in self.query(READ_CALL, values).await? {
-            let deadline = EntryId { stream: row.bytes()?, ..EntryId::default() }.deadline();
+            let deadline = DeliveryId { stream: row.bytes()?, ..DeliveryId::default() }.deadline();
             steps.push(PendingStep { method: row.text()?, deadline });
         }
         for mut row in self.query(READ_JOB, vec![module.into(), key.as_bytes().into()]).await? {

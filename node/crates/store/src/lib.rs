@@ -33,6 +33,7 @@ mod committer;
 pub mod condition;
 pub mod database;
 pub mod deletions;
+pub mod delivery;
 pub mod dialect;
 pub mod engine;
 pub mod entity_views;

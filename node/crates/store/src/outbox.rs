@@ -9,8 +9,9 @@ use prost::Message as _;
 
 use crate::{
     database::{LimitedDelete, StoreDatabase, limited_delete},
+    delivery::DeliveryId,
     engine::{Columns, StoreError, StoreValue},
-    entry::{DEAD_LETTER, DEADLINE_STREAM_LEN, EntryId, OutboxEntry, REPLY_LANE, RETRY_NOW},
+    entry::{DEAD_LETTER, DEADLINE_STREAM_LEN, OutboxEntry, REPLY_LANE, RETRY_NOW},
     envelope::REPLY_TO_KEY,
 };
 
@@ -111,7 +112,7 @@ fn read_bucket(row: &mut Columns) -> Result<BucketSummary, StoreError> {
 
 pub fn read_entry(module: &str, mut row: Columns) -> Result<OutboxEntry, StoreError> {
     let mut entry = OutboxEntry {
-        id: EntryId {
+        id: DeliveryId {
             module: module.to_owned(),
             hash: row.number()? as u32,
             receiver: row.text()?,
@@ -119,7 +120,7 @@ pub fn read_entry(module: &str, mut row: Columns) -> Result<OutboxEntry, StoreEr
             number: row.number()?,
             nonce: row.number()?,
             method: row.text()?,
-            ..EntryId::default()
+            ..DeliveryId::default()
         },
         key: row.bytes()?,
         sent_at: row.time()?,

@@ -8,9 +8,10 @@ use prost::Message as _;
 
 use crate::{
     database::StoreDatabase,
+    delivery::{DeliveryId, DeliveryReport},
     dialect::Dialect,
     engine::{StoreError, StoreValue},
-    entry::{CLAIMED, EntryId, OutboxEntry, OutboxReport, REPLY_LANE},
+    entry::{CLAIMED, OutboxEntry, REPLY_LANE},
     outbox::{columns, read_entry},
 };
 
@@ -26,7 +27,7 @@ macro_rules! on_claimed_entry {
 }
 
 /// Returns the parameters of [`on_claimed_entry`].
-fn claimed_entry(id: &EntryId, claimed: &Attempts) -> Vec<StoreValue> {
+fn claimed_entry(id: &DeliveryId, claimed: &Attempts) -> Vec<StoreValue> {
     vec![
         id.module.as_str().into(),
         i64::from(id.hash()).into(),
@@ -65,7 +66,7 @@ impl StoreDatabase {
     }
 
     /// Returns `true` if the history of an entry has not changed since `claimed` was stored.
-    pub async fn is_claimed(&self, id: &EntryId, claimed: &Attempts) -> Result<bool, StoreError> {
+    pub async fn is_claimed(&self, id: &DeliveryId, claimed: &Attempts) -> Result<bool, StoreError> {
         const READ: &str = on_claimed_entry!("SELECT hash FROM outpost_outbox");
         Ok(!self.query(READ, claimed_entry(id, claimed)).await?.is_empty())
     }
@@ -73,7 +74,7 @@ impl StoreDatabase {
     /// Applies a report, unless the history of its entry has changed since `claimed` was stored.
     pub async fn report_claimed(
         &self,
-        report: &OutboxReport,
+        report: &DeliveryReport,
         claimed: &Attempts,
         now: Timestamp,
     ) -> Result<(), StoreError> {

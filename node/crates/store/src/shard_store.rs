@@ -21,8 +21,8 @@ use tokio::sync::Notify;
 
 use crate::{
     batch::{CallDigest, EntityChange, FencingToken, Row, SkipReason, StoredResponse, WriteRequest},
+    delivery::DeliveryReport,
     engine::{EntityLookup, LookupResult, StoreError},
-    entry::OutboxReport,
     fence::FenceClaim,
     index_stamps::{DeclaredIndex, IndexStamp, StampUpdate},
     node_store::NodeStore,
@@ -163,8 +163,8 @@ impl ShardStore {
     }
 
     /// Commits delivery status updates for outbox entries, waiting up to `linger` to piggyback on another commit.
-    pub async fn report(&self, reports: Arc<[OutboxReport]>, linger: Duration) -> Result<(), StoreError> {
-        let bytes = reports.iter().map(OutboxReport::size).sum();
+    pub async fn report(&self, reports: Arc<[DeliveryReport]>, linger: Duration) -> Result<(), StoreError> {
+        let bytes = reports.iter().map(DeliveryReport::size).sum();
         self.write(linger, WriteRequest { reports: Some(reports), ..WriteRequest::default() }, bytes).await.map(drop)
     }
 

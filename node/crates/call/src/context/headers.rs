@@ -20,14 +20,14 @@ const OUTCOME: HeaderName = HeaderName::from_static(keys::OUTCOME);
 const REASON: HeaderName = HeaderName::from_static(keys::REASON);
 const PROPAGATED: HeaderName = HeaderName::from_static(keys::PROPAGATED);
 pub const CALL_ID: HeaderName = HeaderName::from_static(keys::CALL_ID);
-/// Request header that identifies the outbox entry being delivered.
+/// Request header that identifies the job or other stored call being delivered.
 ///
 /// The name omits the `outpost-` prefix because the header must not be stripped before it reaches generated code.
-pub const OUTBOX_ENTRY: &str = "outbox-entry-bin";
-/// Response header indicating that the receiver deleted an outbox entry. The value is the entry's nonce.
-pub const OUTBOX_TAKEN: &str = "outbox-taken";
-/// Response header indicating that the receiver stored this response as the call's reply. The value is the entry's nonce.
-pub const OUTBOX_REPLIED: &str = "outbox-replied";
+pub const DELIVERY_ID: &str = "outbox-entry-bin";
+/// Response header indicating that the receiver's commit has ended the stored call. The value is the call's nonce.
+pub const DELIVERY_ENDED: &str = "outbox-taken";
+/// Response header indicating that the receiver stored this response as the call's reply. The value is the call's nonce.
+pub const DELIVERY_REPLIED: &str = "outbox-replied";
 /// Response header indicating that the method's changes were committed even though it returned an error.
 pub const COMMITTED: HeaderName = HeaderName::from_static(keys::COMMITTED);
 

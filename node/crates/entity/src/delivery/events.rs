@@ -41,8 +41,9 @@ use outpost_proto::{
     shard::{AsKey as _, HashRange, Key},
 };
 use outpost_store::{
+    delivery::DeliveryId,
     engine::StoreError,
-    entry::{EntryId, OutboxEntry},
+    entry::OutboxEntry,
     outbox::EntryFilter,
     outbox_pages::{EntryPage, PageRequest},
     shard_store::ShardStore,
@@ -257,7 +258,7 @@ impl Dispatcher {
             let Call { method, request, trace, options, .. } = call;
             let transactional_since =
                 options.reply_to.and_then(|_| self.routes.methods.transactional_since(&self.channel, &method));
-            let id = EntryId {
+            let id = DeliveryId {
                 module: self.module().to_owned(),
                 hash: hash.into(),
                 number: self.lanes.lock().begin_save(&receiver, hash),
@@ -267,7 +268,7 @@ impl Dispatcher {
                 method,
                 reply_to: options.reply_to.unwrap_or_default().to_owned(),
                 sender_identity: options.sender_identity,
-                ..EntryId::default()
+                ..DeliveryId::default()
             };
             staged.entries.push(Arc::new(OutboxEntry {
                 id,

@@ -30,7 +30,7 @@ use outpost_call::{
         caller::BaggageId,
         chain::{AfterCommit, CommitOutcome, EntityFrame},
         error::CallError,
-        headers::{CALL_ID, OUTBOX_ENTRY, OUTBOX_REPLIED, OUTBOX_TAKEN},
+        headers::{CALL_ID, DELIVERY_ENDED, DELIVERY_ID, DELIVERY_REPLIED},
         idempotency::IDEMPOTENCY_KEY,
         stored_result::{StoredResult, is_final},
         wire::Encode,
@@ -39,12 +39,15 @@ use outpost_call::{
 };
 use outpost_core::machine::probes::{self, SafetyRule};
 use outpost_jobs::delivery::outcome::{Outcome, check_response_size};
-use outpost_module::{service::metadata::delivered_entry, supervision::Incident};
+use outpost_module::{service::metadata::delivery_id, supervision::Incident};
 use outpost_proto::{
     cluster::v1::entity_chain,
     shard::{AsKey, Key},
 };
-use outpost_store::entry::{EntryId, EntryUpdate, OutboxReport, REPLY_LANE};
+use outpost_store::{
+    delivery::{DeliveryId, DeliveryReport, DeliveryUpdate},
+    entry::REPLY_LANE,
+};
 use parking_lot::Mutex;
 use tokio::{sync::RwLockReadGuard, time::timeout};
 use tonic::{Status, metadata::MetadataMap};
@@ -125,7 +128,7 @@ fn reject_cycle(baggage: BaggageId, service: &str, key: &[u8]) -> Result<(), Cal
 /// Deliveries and calls with an ID cannot, because an earlier attempt of the same call may be among those changes.
 fn can_run_ahead(metadata: &MetadataMap) -> bool {
     let headers = metadata.as_ref();
-    !headers.contains_key(IDEMPOTENCY_KEY) && !headers.contains_key(CALL_ID) && !headers.contains_key(OUTBOX_ENTRY)
+    !headers.contains_key(IDEMPOTENCY_KEY) && !headers.contains_key(CALL_ID) && !headers.contains_key(DELIVERY_ID)
 }
 
 fn describe<'a>(chain: impl Iterator<Item = &'a entity_chain::Entity>) -> String {
@@ -292,8 +295,8 @@ impl EntityCall<'_> {
     ///
     /// Entries addressed to other methods are ignored, since an upstream method may have forwarded its own request
     /// metadata.
-    fn entry(&self, metadata: &MetadataMap) -> Option<EntryId> {
-        let entry = delivered_entry(metadata)?;
+    fn entry(&self, metadata: &MetadataMap) -> Option<DeliveryId> {
+        let entry = delivery_id(metadata)?;
         (entry.method.strip_prefix('/')?.split_once('/')? == (self.service.name, self.method_name())).then_some(entry)
     }
 
@@ -321,7 +324,7 @@ enum IdempotentCall {
     /// A reminder, identified by its firing ID.
     Reminder(String),
     /// An event, a one-way call or a job, identified by its row in the store.
-    Outbox(EntryId),
+    Outbox(DeliveryId),
     /// A call with an idempotency key or a call ID, whose result is cached in the store.
     Identified(IdentifiedCall),
 }
@@ -472,10 +475,10 @@ impl EntityTurn<'_> {
                 Ok(metadata) => metadata,
                 Err(status) => status.metadata_mut(),
             };
-            metadata.insert(OUTBOX_TAKEN, nonce.into());
+            metadata.insert(DELIVERY_ENDED, nonce.into());
             // Otherwise, the stored reply has the outcome of another attempt, and the sender has to read it.
             if has_reply && is_applied {
-                metadata.insert(OUTBOX_REPLIED, nonce.into());
+                metadata.insert(DELIVERY_REPLIED, nonce.into());
             }
         }
         result
@@ -483,9 +486,9 @@ impl EntityTurn<'_> {
 }
 
 /// Returns the update that ends a call from the outbox, when its change is committed with the given result.
-fn end_of_call(id: EntryId, result: &Result<&dyn Encode, Status>) -> Result<OutboxReport, Status> {
+fn end_of_call(id: DeliveryId, result: &Result<&dyn Encode, Status>) -> Result<DeliveryReport, Status> {
     if !id.has_reply() {
-        return Ok(OutboxReport { id, update: EntryUpdate::Delete });
+        return Ok(DeliveryReport { id, update: DeliveryUpdate::Delete });
     }
     let outcome = match result {
         Ok(response) => {
@@ -495,7 +498,7 @@ fn end_of_call(id: EntryId, result: &Result<&dyn Encode, Status>) -> Result<Outb
         }
         Err(status) => Outcome::Failed(status.clone()),
     };
-    Ok(OutboxReport { update: EntryUpdate::Reply(outcome.to_wire(&id.method)), id })
+    Ok(DeliveryReport { update: DeliveryUpdate::Reply(outcome.to_wire(&id.method)), id })
 }
 
 /// Drop guard that logs a warning if a method is interrupted before it returns.

@@ -18,7 +18,7 @@ use outpost_call::{
 };
 use outpost_module::supervision::Supervisor;
 use outpost_proto::keys::metadata::{IDEMPOTENCY_KEY, LOST_HOST, REASON};
-use outpost_store::entry::EntryId;
+use outpost_store::delivery::DeliveryId;
 use prost::Message as _;
 use tokio::time::Instant;
 use tonic::{
@@ -68,12 +68,13 @@ impl AttemptResponse {
     }
 
     /// Interprets the response to the call `id`. Returns `Ok` if it ends the call.
-    pub fn interpret(&self, id: &EntryId) -> Result<CallResult, DeliveryError> {
+    pub fn interpret(&self, id: &DeliveryId) -> Result<CallResult, DeliveryError> {
         let Self { status, headers: response_headers, message } = self;
         // Compare the nonce, because the method may have forwarded response headers from a nested call.
         let nonce = HeaderValue::from(id.nonce);
-        if response_headers.get(headers::OUTBOX_TAKEN) == Some(&nonce) {
-            let is_stored = response_headers.get(headers::OUTBOX_REPLIED) == Some(&nonce) && status.code() == Code::Ok;
+        if response_headers.get(headers::DELIVERY_ENDED) == Some(&nonce) {
+            let is_stored =
+                response_headers.get(headers::DELIVERY_REPLIED) == Some(&nonce) && status.code() == Code::Ok;
             return Ok(CallResult::Taken(if is_stored { message.clone().map(Outcome::Done) } else { None }));
         }
         if status.code() == Code::Ok {
@@ -95,9 +96,9 @@ impl AttemptResponse {
 }
 
 /// Returns the headers that tell the receiver which call it is serving.
-pub fn request_headers(id: &EntryId, call_id: &str) -> HeaderMap {
+pub fn request_headers(id: &DeliveryId, call_id: &str) -> HeaderMap {
     let mut metadata = MetadataMap::new();
-    metadata.insert_bin(headers::OUTBOX_ENTRY, MetadataValue::from_bytes(&id.encode_to_vec()));
+    metadata.insert_bin(headers::DELIVERY_ID, MetadataValue::from_bytes(&id.encode_to_vec()));
     let mut headers = metadata.into_headers();
     let key = idempotency_key(call_id).expect("attempt call IDs always contain an idempotency key");
     let key = HeaderValue::try_from(key).expect("idempotency keys are ASCII");

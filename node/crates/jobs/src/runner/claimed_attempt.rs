@@ -13,7 +13,8 @@ use outpost_proto::{
     shard::Key,
 };
 use outpost_store::{
-    entry::{EntryId, REPLY_LANE},
+    delivery::DeliveryId,
+    entry::REPLY_LANE,
     jobs::row::{JobRow, JobUpdate, PendingEnd},
 };
 use tokio::time::sleep;
@@ -56,7 +57,7 @@ pub(crate) trait JobExecutor: AttemptHost {
 
 pub(crate) struct JobRequest<'a> {
     pub(crate) row: &'a JobRow,
-    pub(crate) entry: &'a EntryId,
+    pub(crate) delivery: &'a DeliveryId,
     pub(crate) call_id: &'a str,
     pub(crate) timeout: Duration,
 }
@@ -81,7 +82,7 @@ pub(crate) struct ClaimedAttempt {
     queue: Arc<QueueState>,
     executor: Arc<dyn JobExecutor>,
     row: JobRow,
-    entry: EntryId,
+    delivery: DeliveryId,
     output: Arc<AttemptOutput>,
     is_executing: bool,
     /// The result of the execution if it has ended the job, or else the method's response if there was one.
@@ -104,7 +105,7 @@ impl ClaimedAttempt {
         stats.executing += 1;
         stats.claimed += 1;
         let job = &row.job;
-        let entry = EntryId {
+        let delivery = DeliveryId {
             job: job.id.clone(),
             claim: row.claim,
             nonce: job.nonce,
@@ -113,14 +114,14 @@ impl ClaimedAttempt {
             method: job.queue.clone(),
             reply_to: job.reply_to.clone(),
             sender_identity: job.payload.sender_identity,
-            ..EntryId::default()
+            ..DeliveryId::default()
         };
         Self {
             runner: Arc::clone(runner),
             queue: Arc::clone(queue),
             executor: Arc::clone(executor),
             row,
-            entry,
+            delivery,
             output,
             is_executing: true,
             result: Err(None),
@@ -166,7 +167,7 @@ impl ClaimedAttempt {
         let result = std::mem::replace(&mut self.result, Err(None));
         Some(match outcome {
             DeliveryOutcome::Delivered => match result.ok()? {
-                CallResult::Taken(None) if self.entry.has_reply() => return None,
+                CallResult::Taken(None) if self.delivery.has_reply() => return None,
                 CallResult::Taken(outcome) => {
                     transition.applied().log_attempt("").complete(&outcome.unwrap_or(Outcome::Done(Vec::new().into())))
                 }
@@ -278,10 +279,10 @@ impl Deliverable for ClaimedAttempt {
             kind: if self.queue.is_cron() { DeliveryKind::Cron } else { DeliveryKind::Job },
             name: job.queue.clone(),
             key: Some(Key::new(&job.id)),
-            idempotency_key: self.entry.idempotency_key(),
+            idempotency_key: self.delivery.idempotency_key(),
             overrides: DeliveryOverrides {
                 deadline: job.deadline,
-                has_reply: self.entry.has_reply(),
+                has_reply: self.delivery.has_reply(),
                 ..self.executor.overrides()
             },
         }
@@ -292,7 +293,7 @@ impl Deliverable for ClaimedAttempt {
     }
 
     async fn start(&mut self, running: &Attempts) -> Result<(), DeliveryError> {
-        self.entry.attempt = running.count;
+        self.delivery.attempt = running.count;
         // The claim is the record of any other attempt. A suspect may have waited for its turn since, and must not be
         // blamed for a crash during that time.
         if !retries::is_crash_suspect(running) {
@@ -308,7 +309,7 @@ impl Deliverable for ClaimedAttempt {
 
     async fn run(&mut self, call_id: &str, timeout: Duration) -> Result<(), DeliveryError> {
         self.is_unanswered = true;
-        let request = JobRequest { row: &self.row, entry: &self.entry, call_id, timeout };
+        let request = JobRequest { row: &self.row, delivery: &self.delivery, call_id, timeout };
         let result = self.executor.execute(request).await;
         self.is_unanswered = false;
         match result {

@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use outpost_core::machine::ClusterClock;
 use outpost_module::supervision::Supervisor;
 use outpost_proto::id::ModuleName;
-use outpost_store::entry::{EntryId, REPLY_LANE};
+use outpost_store::{delivery::DeliveryId, entry::REPLY_LANE};
 
 use super::{
     JobRunner,
@@ -32,14 +32,14 @@ impl MethodExecutor {
     }
 
     /// Returns the call to make. A reply goes to the service's fallback method if its own method is missing.
-    fn target<'a>(&self, entry: &'a EntryId) -> Cow<'a, EntryId> {
-        if entry.receiver == REPLY_LANE
+    fn target<'a>(&self, delivery: &'a DeliveryId) -> Cow<'a, DeliveryId> {
+        if delivery.receiver == REPLY_LANE
             && self.runner.channel.lacks_method(&self.method)
             && let Some(fallback) = self.runner.routes.reply_fallback(&self.method)
         {
-            return Cow::Owned(EntryId { method: fallback.clone(), ..entry.clone() });
+            return Cow::Owned(DeliveryId { method: fallback.clone(), ..delivery.clone() });
         }
-        Cow::Borrowed(entry)
+        Cow::Borrowed(delivery)
     }
 }
 
@@ -80,20 +80,20 @@ impl JobExecutor for MethodExecutor {
     }
 
     async fn execute(&self, request: JobRequest<'_>) -> Result<CallResult, ExecutionError> {
-        let JobRequest { row, entry, call_id, timeout } = request;
-        let entry = self.target(entry);
+        let JobRequest { row, delivery, call_id, timeout } = request;
+        let delivery = self.target(delivery);
         let payload = &row.job.payload;
         let call = SavedCall {
-            method: &entry.method,
+            method: &delivery.method,
             request: &payload.request,
             trace: &payload.trace,
             call_id,
             timeout,
-            headers: request_headers(&entry, call_id),
+            headers: request_headers(&delivery, call_id),
         };
         let sender = ModuleName::parse(&row.job.sender).unwrap_or_else(|_| ModuleName::node());
         let response = call.send(&self.supervisor, &self.runner.channel.on_behalf_of(sender), "delivery").await;
-        response.interpret(&entry).map_err(|error| ExecutionError {
+        response.interpret(&delivery).map_err(|error| ExecutionError {
             error,
             is_interruption: response.is_interruption(),
             status: Some(response.status),

@@ -18,7 +18,7 @@ use super::{
     codec::{Codec, Unsendable},
     metadata::CallMetadata,
 };
-use crate::{service::metadata::delivered_entry, state::error::JsonError};
+use crate::{service::metadata::delivery_id, state::error::JsonError};
 
 /// The initial capacity of the buffer for a message, in bytes.
 const USUAL_SIZE: usize = 256;
@@ -144,8 +144,8 @@ impl<A> JsonRequest<A> {
             return;
         }
         let message = request.get_ref();
-        let is_read_back = match delivered_entry(metadata) {
-            Some(entry) => entry.has_reply(),
+        let is_read_back = match delivery_id(metadata) {
+            Some(delivery) => delivery.has_reply(),
             None => message.is_read_back || (!message.is_decoded && metadata.as_ref().contains_key(IDEMPOTENCY_KEY)),
         };
         request.get_mut().is_read_back = is_read_back;
@@ -260,8 +260,8 @@ impl<A: Returns<T>, T: Send + Sync> Decode for JsonResponse<A, T> {
 
 #[cfg(test)]
 mod tests {
-    use outpost_call::context::headers::OUTBOX_ENTRY;
-    use outpost_store::entry::EntryId;
+    use outpost_call::context::headers::DELIVERY_ID;
+    use outpost_store::delivery::DeliveryId;
     use tonic::metadata::MetadataValue;
 
     use super::*;
@@ -274,9 +274,9 @@ mod tests {
     #[test]
     fn response_to_a_delivery_is_only_read_back_as_a_reply() {
         for (reply_to, expected) in [("", false), ("/Orders/charged", true)] {
-            let entry = EntryId { reply_to: reply_to.to_owned(), ..EntryId::default() };
+            let delivery = DeliveryId { reply_to: reply_to.to_owned(), ..DeliveryId::default() };
             let mut request = Request::new(JsonRequest { is_read_back: true, ..JsonRequest::new(None, ()) });
-            request.metadata_mut().insert_bin(OUTBOX_ENTRY, MetadataValue::from_bytes(&entry.encode_to_vec()));
+            request.metadata_mut().insert_bin(DELIVERY_ID, MetadataValue::from_bytes(&delivery.encode_to_vec()));
             assert_eq!(is_read_back(request), expected);
         }
     }

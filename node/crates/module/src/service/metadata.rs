@@ -2,7 +2,7 @@
 
 use http::HeaderMap;
 use outpost_call::context::{headers, idempotency};
-use outpost_store::entry::EntryId;
+use outpost_store::delivery::DeliveryId;
 use prost::Message as _;
 use tonic::metadata::MetadataMap;
 
@@ -51,8 +51,8 @@ impl CallMetadata {
     /// ```
     #[must_use]
     pub fn attempt(&self) -> Option<u32> {
-        let entry = delivered_entry(&self.0)?;
-        (!entry.job.is_empty()).then_some(entry.attempt)
+        let delivery = delivery_id(&self.0)?;
+        (!delivery.job.is_empty()).then_some(delivery.attempt)
     }
 
     /// Returns the first value of a header, or `None` if it is missing or not visible ASCII.
@@ -75,6 +75,6 @@ impl AsRef<HeaderMap> for CallMetadata {
 }
 
 /// Returns the stored call that a request delivers, if any.
-pub fn delivered_entry(metadata: &MetadataMap) -> Option<EntryId> {
-    EntryId::decode(metadata.get_bin(headers::OUTBOX_ENTRY)?.to_bytes().ok()?).ok()
+pub fn delivery_id(metadata: &MetadataMap) -> Option<DeliveryId> {
+    DeliveryId::decode(metadata.get_bin(headers::DELIVERY_ID)?.to_bytes().ok()?).ok()
 }

@@ -350,7 +350,7 @@ impl CallRouter {
                 headers::strip_request(request.headers_mut());
                 // An outbox entry ID from another cluster does not exist in our store, so the call would be mistaken
                 // for a duplicate.
-                request.headers_mut().remove(const { HeaderName::from_static(headers::OUTBOX_ENTRY) });
+                request.headers_mut().remove(const { HeaderName::from_static(headers::DELIVERY_ID) });
                 if let Some(streams) = streams {
                     let place = match fast_path::initial_placement(&slot, request.uri().path(), method) {
                         // Many clients send the headers and the message in separate packets.

@@ -18,8 +18,9 @@ use outpost_jobs::delivery::{
 };
 use outpost_proto::delivery::Attempts;
 use outpost_store::{
+    delivery::{DeliveryReport, DeliveryUpdate},
     engine::StoreError,
-    entry::{EntryUpdate, OutboxEntry, OutboxReport},
+    entry::OutboxEntry,
 };
 use tokio::time::timeout;
 use tonic::{Code, Status};
@@ -52,7 +53,7 @@ pub(super) struct DeliveryBatch {
     /// Dispatcher revision at the time the batch was created.
     revision: u64,
     /// Delivery results that have not been written to the store yet.
-    reports: Vec<OutboxReport>,
+    reports: Vec<DeliveryReport>,
     /// The calls that `reports` turns into replies, along with their outcomes.
     replies: Vec<(Arc<OutboxEntry>, Outcome<Bytes>)>,
     /// The number of entries that have ended and the state of the stream, once both are in the store.
@@ -216,7 +217,7 @@ impl DeliveryBatch {
     }
 
     fn report(&mut self, entry: &OutboxEntry, attempts: &Attempts) {
-        self.reports.push(OutboxReport { id: entry.id.clone(), update: EntryUpdate::Attempts(attempts.clone()) });
+        self.reports.push(DeliveryReport { id: entry.id.clone(), update: DeliveryUpdate::Attempts(attempts.clone()) });
     }
 
     async fn save_reports(&mut self, linger: Duration) -> Result<(), StoreError> {
@@ -248,7 +249,7 @@ impl DeliveryBatch {
     }
 
     async fn write_reports(&mut self, linger: Duration) -> Result<(), StoreError> {
-        let reports: Arc<[OutboxReport]> = mem::take(&mut self.reports).into();
+        let reports: Arc<[DeliveryReport]> = mem::take(&mut self.reports).into();
         match &self.claimed {
             // Until the claim is known to be stored, the batch holds up the move and writes as the shard's owner.
             Some(claimed) if self.pass.is_none() => {
@@ -259,7 +260,7 @@ impl DeliveryBatch {
     }
 
     /// Writes the result of a claimed attempt, retrying until the node is removed from the cluster.
-    async fn write_claimed(&self, report: &OutboxReport, claimed: &HeldClaim) -> Result<(), StoreError> {
+    async fn write_claimed(&self, report: &DeliveryReport, claimed: &HeldClaim) -> Result<(), StoreError> {
         while let Err(error) = claimed.replace(&self.dispatcher.rows, report, self.dispatcher.engine.now()).await {
             if timeout(STORE_RETRY_DELAY, self.dispatcher.evicted(&claimed.claim)).await.is_ok() {
                 return Err(error);
@@ -271,7 +272,7 @@ impl DeliveryBatch {
     /// Writes results as the shard's owner, retrying until that succeeds or the instance starts draining.
     ///
     /// Giving up any earlier would cause the calls to be redelivered indefinitely.
-    async fn write_fenced(&self, reports: Arc<[OutboxReport]>, linger: Duration) -> Result<(), StoreError> {
+    async fn write_fenced(&self, reports: Arc<[DeliveryReport]>, linger: Duration) -> Result<(), StoreError> {
         while let Err(error) = self.dispatcher.rows.report(Arc::clone(&reports), linger).await {
             let text = format!("failed to store the delivery result: {error}");
             self.dispatcher.lanes.lock().failed(&self.permit.lane, None, &text);

@@ -10,8 +10,9 @@ use outpost_jobs::delivery::{
 };
 use outpost_proto::{delivery::Attempts, shard::Key};
 use outpost_store::{
+    delivery::{DeliveryReport, DeliveryUpdate},
     engine::StoreError,
-    entry::{EntryUpdate, OutboxEntry, OutboxReport, REPLY_LANE},
+    entry::{OutboxEntry, REPLY_LANE},
     outbox::EntryFilter,
 };
 use tonic::Status;
@@ -69,7 +70,7 @@ impl Dispatcher {
         calls: Vec<OutboxEntry>,
         outcome: impl Fn(&OutboxEntry) -> Outcome<Bytes>,
     ) -> Result<(), StoreError> {
-        let reports: Arc<[OutboxReport]> = calls.iter().map(|call| final_report(call, &outcome(call))).collect();
+        let reports: Arc<[DeliveryReport]> = calls.iter().map(|call| final_report(call, &outcome(call))).collect();
         let _ended = EndedCalls { dispatcher: self, calls };
         self.rows.report(reports, Duration::ZERO).await
     }
@@ -111,12 +112,12 @@ impl Drop for EndedCalls<'_> {
 }
 
 /// Returns the report that ends a call with `outcome`.
-pub(super) fn final_report(entry: &OutboxEntry, outcome: &Outcome<Bytes>) -> OutboxReport {
+pub(super) fn final_report(entry: &OutboxEntry, outcome: &Outcome<Bytes>) -> DeliveryReport {
     let loses_reply = !matches!(outcome, Outcome::Done(_)) && probes::is_broken(SafetyRule::CallEndsInReply);
     let update = if entry.id.has_reply() && !loses_reply {
-        EntryUpdate::Reply(outcome.to_wire(&entry.id.method))
+        DeliveryUpdate::Reply(outcome.to_wire(&entry.id.method))
     } else {
-        EntryUpdate::Delete
+        DeliveryUpdate::Delete
     };
-    OutboxReport { id: entry.id.clone(), update }
+    DeliveryReport { id: entry.id.clone(), update }
 }

@@ -22,8 +22,9 @@ use outpost_proto::{
     id::{Incarnation, Timestamp},
 };
 use outpost_store::{
+    delivery::{DeliveryId, DeliveryReport, DeliveryUpdate},
     engine::StoreError,
-    entry::{EntryId, EntryUpdate, OutboxEntry, OutboxReport},
+    entry::OutboxEntry,
     shard_store::ShardStore,
 };
 use parking_lot::Mutex;
@@ -45,14 +46,14 @@ const CLAIM_MARGIN: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(super) struct KnownClaims {
     /// The entries by their nonce.
-    entries: Mutex<IndexMap<i64, EntryId>>,
+    entries: Mutex<IndexMap<i64, DeliveryId>>,
     on_added: Notify,
 }
 
 /// A claim of this process.
 #[derive(Debug, Clone)]
 pub(super) struct HeldClaim {
-    id: EntryId,
+    id: DeliveryId,
     /// The history before the claimed attempt.
     history: Attempts,
     pub(super) claim: AttemptClaim,
@@ -65,15 +66,15 @@ impl HeldClaim {
     }
 
     /// Returns the report that stores the claim.
-    pub(super) fn report(&self) -> OutboxReport {
-        OutboxReport { id: self.id.clone(), update: EntryUpdate::Attempts(self.claimed()) }
+    pub(super) fn report(&self) -> DeliveryReport {
+        DeliveryReport { id: self.id.clone(), update: DeliveryUpdate::Attempts(self.claimed()) }
     }
 
     /// Applies a report to the entry if it still has this claim.
     pub(super) async fn replace(
         &self,
         rows: &ShardStore,
-        report: &OutboxReport,
+        report: &DeliveryReport,
         now: Timestamp,
     ) -> Result<(), StoreError> {
         rows.settle().await?;
@@ -113,7 +114,7 @@ impl Dispatcher {
     }
 
     /// Returns this process's claim on an attempt that follows `history` and has at most `time_left` to run.
-    pub(super) fn claim(&self, id: &EntryId, history: Attempts, time_left: Duration) -> HeldClaim {
+    pub(super) fn claim(&self, id: &DeliveryId, history: Attempts, time_left: Duration) -> HeldClaim {
         let me = self.membership().me;
         let until = self.engine.now().saturating_add(time_left).saturating_add(CLAIM_MARGIN);
         let claim = AttemptClaim { node: me.node.to_string(), generation: me.generation, until_ms: until.0 };
@@ -144,7 +145,7 @@ impl Dispatcher {
         let clock = self.engine.context.clock.clone();
         let time_left = Timestamp(held.claim.until_ms).saturating_duration_since(clock.now());
         let release = async move {
-            let report = OutboxReport { id: held.id.clone(), update: EntryUpdate::Attempts(held.history.clone()) };
+            let report = DeliveryReport { id: held.id.clone(), update: DeliveryUpdate::Attempts(held.history.clone()) };
             let mut conditions = rows.node.condition();
             loop {
                 let revision = rows.node.revision();
@@ -210,7 +211,7 @@ impl Dispatcher {
     }
 
     /// Stops following a claim. Returns `false` if it was not being followed.
-    fn forget_claim(&self, id: &EntryId) -> bool {
+    fn forget_claim(&self, id: &DeliveryId) -> bool {
         let mut known = self.claims.entries.lock();
         let was_known = known.swap_remove(&id.nonce).is_some();
         if was_known {

@@ -30,7 +30,8 @@ use std::{
 
 use outpost_proto::{admin::v1::Backlog, id::Timestamp};
 use outpost_store::{
-    entry::{EntryId, OutboxEntry, REPLY_LANE},
+    delivery::DeliveryId,
+    entry::{OutboxEntry, REPLY_LANE},
     outbox::BucketSummary,
     outbox_pages::EntryPage,
 };
@@ -109,7 +110,7 @@ impl Lanes {
         self.first_trusted_number = self.next_number;
     }
 
-    pub(super) fn has_full_history(&self, id: &EntryId) -> bool {
+    pub(super) fn has_full_history(&self, id: &DeliveryId) -> bool {
         id.number >= self.first_trusted_number
     }
 
@@ -140,7 +141,7 @@ impl Lanes {
     /// If `is_saved` is `false`, the outcome is unknown and the store is scanned to find out whether the entry exists.
     pub(super) fn finish_save(&mut self, entry: &Arc<OutboxEntry>, is_saved: bool, now: ShardTime, time: Timestamp) {
         let buffer_bytes = self.buffer_bytes;
-        let EntryId { receiver: lane, method, .. } = &entry.id;
+        let DeliveryId { receiver: lane, method, .. } = &entry.id;
         let receiver = self.receiver(lane);
         let can_buffer = is_saved && receiver.lane.bytes < buffer_bytes;
         receiver.change_bucket(entry.id.hash(), |bucket| bucket.add(entry, can_buffer, now, time));
@@ -155,13 +156,13 @@ impl Lanes {
     }
 
     /// Records that an entry was ended in the store while it was waiting in its lane.
-    pub(super) fn removed(&mut self, id: &EntryId, now: ShardTime) {
+    pub(super) fn removed(&mut self, id: &DeliveryId, now: ShardTime) {
         self.reload(id, now);
         self.receiver(&id.receiver).count_delivered(&id.method);
     }
 
     /// Reads the bucket of an entry from the store again.
-    pub(super) fn reload(&mut self, id: &EntryId, now: ShardTime) {
+    pub(super) fn reload(&mut self, id: &DeliveryId, now: ShardTime) {
         self.receiver(&id.receiver).change_bucket(id.hash(), |bucket| bucket.reload(now));
     }
 
@@ -210,7 +211,7 @@ impl Lanes {
     }
 
     /// Returns `true` if the commit that writes an entry is still in flight.
-    pub(super) fn is_unsaved(&self, id: &EntryId) -> bool {
+    pub(super) fn is_unsaved(&self, id: &DeliveryId) -> bool {
         let bucket = self.receivers.get(&id.receiver).and_then(|receiver| receiver.lane.buckets.get(&id.hash()));
         bucket.is_some_and(|bucket| bucket.unsaved.contains(&id.number))
     }
@@ -283,16 +284,16 @@ impl Lanes {
     }
 
     /// Records the start or the end of an attempt.
-    pub(super) fn set_running(&mut self, id: &EntryId, is_running: bool) {
+    pub(super) fn set_running(&mut self, id: &DeliveryId, is_running: bool) {
         self.receiver(&id.receiver).count_running(&id.method, is_running);
     }
 
     /// Stops counting a running call as overdue. `next` is the time at which the next call of its batch was due.
-    pub(super) fn exempt_from_lag(&mut self, id: &EntryId, next: Option<Timestamp>) {
+    pub(super) fn exempt_from_lag(&mut self, id: &DeliveryId, next: Option<Timestamp>) {
         self.receiver(&id.receiver).change_bucket(id.hash(), |bucket| bucket.set_lagging(id, next));
     }
 
-    pub(super) fn count_interruption(&mut self, id: &EntryId) {
+    pub(super) fn count_interruption(&mut self, id: &DeliveryId) {
         self.receiver(&id.receiver).count_interruption(&id.method);
     }
 

@@ -12,7 +12,10 @@ use outpost_proto::{
     delivery::{Attempts, DeliveryKind},
     shard::Key,
 };
-use outpost_store::entry::{EntryId, EntryUpdate, OutboxEntry, OutboxReport};
+use outpost_store::{
+    delivery::{DeliveryId, DeliveryReport, DeliveryUpdate},
+    entry::OutboxEntry,
+};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
@@ -96,14 +99,14 @@ impl<'a> EntryDelivery<'a> {
     }
 
     /// Returns the ID to send. A reply goes to the service's fallback method if its own method is missing.
-    fn target(&self) -> Result<Cow<'a, EntryId>, DeliveryError> {
+    fn target(&self) -> Result<Cow<'a, DeliveryId>, DeliveryError> {
         let dispatcher = &self.batch.dispatcher;
         let id = &self.entry.id;
         if !dispatcher.needs_fallback(self.entry) {
             return Ok(Cow::Borrowed(id));
         }
         match dispatcher.routes.methods.reply_fallback(&id.method) {
-            Some(fallback) => Ok(Cow::Owned(EntryId { method: fallback.clone(), ..id.clone() })),
+            Some(fallback) => Ok(Cow::Owned(DeliveryId { method: fallback.clone(), ..id.clone() })),
             None => Err(DeliveryError::Postponed(format!(
                 "{MISSING_METHOD_PREFIX} `{}`; restore the method, or add one with `(outpost.v1.reply_to) = \"*\"`",
                 id.method
@@ -141,8 +144,8 @@ impl<'a> EntryDelivery<'a> {
             return;
         }
         self.has_flag = true;
-        let update = EntryUpdate::Attempts(Attempts { is_slow: true, ..self.earlier() });
-        let report = OutboxReport { id: self.entry.id.clone(), update };
+        let update = DeliveryUpdate::Attempts(Attempts { is_slow: true, ..self.earlier() });
+        let report = DeliveryReport { id: self.entry.id.clone(), update };
         // Only a statistic depends on this write.
         let _ = self.batch.dispatcher.rows.report(Arc::new([report]), LINGER).await;
     }
@@ -166,11 +169,11 @@ impl<'a> EntryDelivery<'a> {
 /// Counts an attempt as running until it is dropped.
 struct RunningAttempt<'a> {
     dispatcher: &'a Dispatcher,
-    id: &'a EntryId,
+    id: &'a DeliveryId,
 }
 
 impl<'a> RunningAttempt<'a> {
-    fn start(dispatcher: &'a Dispatcher, id: &'a EntryId) -> Self {
+    fn start(dispatcher: &'a Dispatcher, id: &'a DeliveryId) -> Self {
         dispatcher.lanes.lock().set_running(id, true);
         Self { dispatcher, id }
     }

@@ -5,10 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use indexmap::{IndexMap, IndexSet};
 use outpost_jobs::delivery::retries;
 use outpost_proto::{delivery::Attempts, id::Timestamp};
-use outpost_store::{
-    entry::{EntryId, OutboxEntry},
-    outbox_pages::EntryPage,
-};
+use outpost_store::{delivery::DeliveryId, entry::OutboxEntry, outbox_pages::EntryPage};
 
 /// Maximum size of an inbox, in bytes. This is kept small because every bucket update iterates over the whole inbox.
 const MAX_INBOX_BYTES: usize = 16 << 10;
@@ -225,14 +222,14 @@ impl Bucket {
     }
 
     /// Sets the time from which the lag of a running batch is measured.
-    pub(super) fn set_lagging(&mut self, id: &EntryId, since: Option<Timestamp>) {
+    pub(super) fn set_lagging(&mut self, id: &DeliveryId, since: Option<Timestamp>) {
         if let Some(batch) = self.running.get_mut(&id.stream) {
             batch.lagging_since = since;
         }
     }
 
     /// Completes a batch. `last` is the entry that `status` applies to.
-    pub(super) fn end_batch(&mut self, last: &EntryId, status: StreamStatus, now: ShardTime) {
+    pub(super) fn end_batch(&mut self, last: &DeliveryId, status: StreamStatus, now: ShardTime) {
         let stream = &last.stream;
         let oldest = self.running.swap_remove(stream).map(|batch| batch.due_at);
         let is_unfinished = self.unfinished.swap_remove(stream);

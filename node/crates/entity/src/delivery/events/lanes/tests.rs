@@ -27,7 +27,7 @@ impl TestOutbox {
     fn stage(&mut self, hash: u16, stream: u8) -> Arc<OutboxEntry> {
         let receiver = "mail".to_owned();
         let number = self.lanes.begin_save(&receiver, hash);
-        let id = EntryId { receiver, hash: hash.into(), stream: vec![stream], number, ..EntryId::default() };
+        let id = DeliveryId { receiver, hash: hash.into(), stream: vec![stream], number, ..DeliveryId::default() };
         let entry = OutboxEntry { id, ..OutboxEntry::default() };
         self.stored.insert((hash, vec![stream], number), entry.clone());
         Arc::new(entry)
