@@ -412,14 +412,14 @@ def browse_queues(stack, auctions, pictures):
     if pictures:
         page.screenshot(path=pictures / "dashboard-queues.png", clip={"x": 0, "y": 0, "width": 1240, "height": 480})
 
-    step("dead letters are only discarded after confirmation")
-    click("Discard… from vase")
+    step("dead letters are only cancelled after confirmation")
+    click("Cancel… from vase")
     expect(dialog).to_contain_text(f"from vase in auctions to {method}")
-    click("Cancel")
-    check(auctions.run("job", "list", "--state", "dead-letter").stdout.count(" dead-letter ") == 3, "cancelling discards nothing")
-    click("Discard… from vase")
-    click("Discard")
-    expect(main.get_by_role("status")).to_contain_text("Discarded 1 dead letter")
+    click("Keep them")
+    check(auctions.run("job", "list", "--state", "dead-letter").stdout.count(" dead-letter ") == 3, "all dead letters are kept")
+    click("Cancel… from vase")
+    click("Cancel them")
+    expect(main.get_by_role("status")).to_contain_text("Cancelled 1 dead letter")
     expect(failed).to_have_count(2)
 
     step("dead letters can be retried, and a method can be resumed")

@@ -13,7 +13,7 @@ const button = (text, target, onclick) => h("button", { onclick, "aria-label": `
 
 function describe(action, method, { count: changed, problems }) {
   if (action === "pause" || action === "resume") return `${action === "pause" ? "Paused" : "Resumed"} the jobs of ${name(method)}.`;
-  const text = `${action === "retry" ? "Retrying" : "Discarded"} ${count(changed, "dead letter")} for ${name(method)}.`;
+  const text = `${action === "retry" ? "Retrying" : "Cancelled"} ${count(changed, "dead letter")} for ${name(method)}.`;
   if (problems.length > 0) throw new Error(`${text} Some calls may not have been updated: ${problems.join("; ")}`);
   return text;
 }
@@ -29,19 +29,19 @@ async function perform(action, selection, { signal, redraw, refresh }) {
   refresh();
 }
 
-function confirmDiscard(selection, view) {
+function confirmCancel(selection, view) {
   const sender = selection.key ? ` from ${selection.key} in ${selection.module}` : "";
   const confirm = () => {
     dialog.close();
     perform("discard", selection, view);
   };
   patch(dialog, [
-    h("h2", {}, "Discard dead letters"),
-    h("p", { class: "data" }, `All dead letters${sender} to ${name(selection.method)} will be permanently deleted.`),
+    h("h2", {}, "Cancel dead letters"),
+    h("p", { class: "data" }, `All dead letters${sender} to ${name(selection.method)} will never run.`),
     quiet("Calls that are queued behind them will then be delivered."),
-    h("footer", {}, h("button", { onclick: () => dialog.close() }, "Cancel"), h("button", { class: "primary", onclick: confirm }, "Discard")),
+    h("footer", {}, h("button", { onclick: () => dialog.close() }, "Keep them"), h("button", { class: "primary", onclick: confirm }, "Cancel them")),
   ]);
-  dialog.ariaLabel = "Discard dead letters";
+  dialog.ariaLabel = "Cancel dead letters";
   dialog.showModal();
 }
 
@@ -49,7 +49,7 @@ function deadLetterActions(selection, target, view) {
   return [
     button("Retry", target, () => perform("retry", selection, view)),
     " ",
-    button("Discard…", target, () => confirmDiscard(selection, view)),
+    button("Cancel…", target, () => confirmCancel(selection, view)),
   ];
 }
 
