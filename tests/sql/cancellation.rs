@@ -6,7 +6,7 @@ use outpost::{App, BoxError, Call, Db, JobQueue, Module};
 use outpost_proto::admin::v1::ChangeJobRequest;
 use outpost_testkit::{Setup, TestCluster};
 use outpost_tests::{cluster::nodes, postgres::Postgres};
-use sqlx::{AssertSqlSafe, Connection as _, postgres::PgPoolOptions, raw_sql};
+use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _, PgConnection, postgres::PgPoolOptions, raw_sql};
 use tokio::{runtime::Runtime, task::spawn_blocking};
 
 use crate::fixture::{probe, session, taken, wait_for_blocked, wait_for_rows};
@@ -118,6 +118,41 @@ async fn job_that_times_out_behind_a_pooler_takes_no_effect() {
     wait_for_blocked(&database, 0).await;
     lock.close().await.unwrap();
     assert_eq!(database.sql("SELECT count(*) FROM effects, pg_advisory_xact_lock(1)").await, ["0"]);
+}
+
+#[tokio::test]
+async fn end_of_an_attempt_cancels_its_query_behind_a_pooler_that_sets_our_parameters() {
+    let database = Postgres::start().await;
+    let entry = format!("dated = host=127.0.0.1 port={} user=shop dbname=shop datestyle=ISO", database.port);
+    let (_bouncer, port) = database.bouncer_with(&format!("default_pool_size = 30\n[databases]\n{entry}")).await;
+    let setup = nodes(1).set("sql.max_connections", "2");
+    let (_cluster, author) = start(setup, &format!("postgres://shop@127.0.0.1:{port}/dated"), shop).await;
+    // In transaction mode, a query may get a session that lacks our setting.
+    for mut connection in [author.db.acquire().await.unwrap(), author.db.acquire().await.unwrap()] {
+        raw_sql("RESET client_connection_check_interval").execute(&mut *connection).await.unwrap();
+    }
+    let _lock = session(&database, LOCK).await;
+    cancel(&database, &author, QueriesCall::on_pool(BLOCKED_QUERY.to_owned()).untyped()).await;
+}
+
+#[tokio::test]
+async fn query_in_the_tunnel_waits_for_a_server_that_is_restarting() {
+    let mut database = Postgres::with(INATTENTIVE).await;
+    let (_cluster, author) = start(nodes(1), &database.url(), shop).await;
+    let pool = PgPoolOptions::new().connect_lazy_with((*author.db.connect_options()).clone());
+    database.crash();
+    let refused = PgConnection::connect_with(&pool.connect_options()).await.unwrap_err();
+    assert!(refused.to_string().contains("refused"), "{refused}");
+    let (result, ()) = tokio::join!(raw_sql("SELECT").execute(&pool), database.resume());
+    result.unwrap();
+}
+
+#[tokio::test]
+async fn url_of_the_tunnel_does_not_lead_to_the_server_without_tls() {
+    let database = Postgres::with(INATTENTIVE).await;
+    let (_cluster, author) = start(nodes(1), &database.url(), shop).await;
+    let url = author.db.connect_options().to_url_lossy();
+    assert!(!url.as_str().contains("127.0.0.1"), "{url}");
 }
 
 #[tokio::test]

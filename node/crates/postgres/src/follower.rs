@@ -101,16 +101,18 @@ impl PrimaryFollower {
         matches!(primary.address, PgAddress::Tcp { .. }) && self.0.server().is_stricter_than_sqlx()
     }
 
-    /// Returns the directory and port of a Unix socket that leads to `primary`. Connect to it without TLS.
+    /// Returns the URL and the directory of a Unix socket that leads to `primary`.
     ///
-    /// Its connections are as secure as the store's, and closing one cancels its query.
-    pub async fn tunnel(&self, primary: &LocatedPrimary) -> Result<(&Path, u16), StoreError> {
-        let address = &primary.address;
-        let open = async || Tunnel::open(self.0.server().clone(), address.clone(), self.0.connect_timeout());
-        match self.0.tunnel.get_or_try_init(open).await {
-            Ok(tunnel) => Ok(tunnel.lead_to(address)),
-            Err(error) => Err(StoreError::Unavailable(format!("failed to open a local socket for the pool: {error}"))),
-        }
+    /// Its connections are as secure as the store's, and closing one cancels its query. The URL has no TLS, so it must not
+    /// name the server: the application can obtain it from its pool.
+    pub async fn tunnel(&self, primary: &LocatedPrimary) -> Result<(Secret, &Path), StoreError> {
+        let server = self.0.server();
+        let open = async || Tunnel::open(server.clone(), primary.address.clone(), self.0.connect_timeout());
+        let tunnel = self.0.tunnel.get_or_try_init(open).await;
+        let tunnel = tunnel
+            .map_err(|error| StoreError::Unavailable(format!("failed to open a local socket for the pool: {error}")))?;
+        let (dir, port) = tunnel.lead_to(&primary.address);
+        Ok((server.sqlx_url(&PgAddress::Unix { dir: dir.to_owned(), port }).await?, dir))
     }
 
     /// Gives the tunnel time to cancel the queries that have been abandoned, which it cannot do once the process has exited.

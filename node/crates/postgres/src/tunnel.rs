@@ -118,16 +118,18 @@ impl Destination {
             Err(error) => {
                 // Closing a socket with unread data would reset it.
                 let _startup_message = client.read(&mut vec![0; BUFFER_SIZE]).await?;
-                return client.write_all(&error_response(&error.to_string())).await;
+                return client.write_all(&error_response(&error)).await;
             }
         };
         let relay = Relay::new(&self.queries);
         let result = relay.run(client, &mut server).await;
+        // A pooler ignores the cancel request of a client that has left, so that comes first.
         if let Some(request) = relay.cancel_request()
             && let Err(error) = self.limit(self.cancel(&address, &request)).await
         {
             tracing::warn!(%error, "failed to cancel an abandoned query");
         }
+        let _ = timeout(self.timeout, relay.terminate(&mut server)).await;
         result
     }
 
@@ -154,7 +156,10 @@ fn is_this_process(client: &UnixStream) -> bool {
 }
 
 /// Encodes the message with which a server refuses a connection.
-fn error_response(text: &str) -> Vec<u8> {
-    let fields = format!("SFATAL\0VFATAL\0C08001\0M{text}\0\0");
+fn error_response(error: &PgConnectError) -> Vec<u8> {
+    // sqlx's pool waits for a server that is restarting, which refuses connections and then says `cannot_connect_now`.
+    let is_restarting = matches!(error, PgConnectError::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused);
+    let code = if is_restarting { "57P03" } else { "08001" };
+    let fields = format!("SFATAL\0VFATAL\0C{code}\0M{error}\0\0");
     [&b"E"[..], &(fields.len() as u32 + 4).to_be_bytes(), fields.as_bytes()].concat()
 }

@@ -3,7 +3,7 @@
 //! Otherwise, an attempt that has timed out would keep its connection and its locks, and each retry would take another
 //! connection.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use sqlx::Connection as _;
 use tokio::time::timeout;
@@ -51,7 +51,12 @@ impl Drop for AttemptTx {
         let mut transaction = tx.abandon();
         runtime.spawn(async move {
             if timeout(GRACE_PERIOD, transaction.ping()).await.is_err() {
-                tag.interrupt(&[Signal::CancelStatement, Signal::EndTransaction]).await;
+                let mut interrupt = pin!(tag.interrupt(&[Signal::CancelStatement, Signal::EndTransaction]));
+                if timeout(GRACE_PERIOD, &mut interrupt).await.is_err() {
+                    // A full pooler has no session for the signals, but our own pool cancels the query without one.
+                    drop(transaction);
+                    return interrupt.await;
+                }
             }
             let rollback = async {
                 // This is where the error of a cancelled statement arrives.

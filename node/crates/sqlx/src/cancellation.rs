@@ -9,7 +9,10 @@
 use std::time::Duration;
 
 use outpost_migrate::text::{literal, run, server_error};
-use sqlx::{Connection as _, PgConnection, PgPool, Postgres, Row as _, pool::PoolConnection};
+use sqlx::{
+    ConnectOptions as _, Connection as _, PgConnection, PgPool, Postgres, Row as _, pool::PoolConnection,
+    postgres::PgConnectOptions,
+};
 use tokio::{runtime::Handle, time::timeout};
 
 use crate::session_tag::{SessionTag, Signal};
@@ -20,16 +23,16 @@ const ABANDONED_QUERY_TIMEOUT: Duration = Duration::from_millis(50);
 const ABANDONED_TRANSACTION_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a connection has to get its name back.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(2);
-const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Makes the server notice a closed connection during a query, and cancel that.
 const WATCH_CLIENT: &str = "SELECT set_config('client_connection_check_interval', '50ms', false) \
     WHERE current_setting('client_connection_check_interval', true)::interval NOT BETWEEN '1ms' AND '50ms'";
 /// Returns a row if [`WATCH_CLIENT`] has worked, and the session is ours alone.
 ///
-/// A pooler applies the parameters of its client with `SET`, which gives them another source. If a session has begun with
-/// a longer interval, its first check is still that far away.
-const IS_WATCHED: &str = "SELECT FROM pg_settings WHERE name = 'DateStyle' AND source = 'client' AND ( \
+/// A pooler applies its client's name with `SET`, so that isn't the one that the session has begun with. If a session has
+/// begun with a longer interval, its first check is still that far away.
+const IS_WATCHED: &str = "SELECT FROM pg_settings WHERE name = 'application_name' AND reset_val = 'outpost probe' AND ( \
         SELECT setting::int BETWEEN 1 AND 50 AND reset_val::int <= 50 FROM pg_settings \
         WHERE name = 'client_connection_check_interval' \
     )";
@@ -43,11 +46,16 @@ pub(crate) async fn watch_client(connection: &mut PgConnection) -> sqlx::Result<
     }
 }
 
-/// Returns `true` if the server cancels the query of a connection that our own pool closes.
-pub(crate) async fn is_watched(pool: &PgPool) -> sqlx::Result<bool> {
-    let probe = async { run(&mut *pool.acquire().await?, IS_WATCHED).await };
-    let rows = timeout(PROBE_TIMEOUT, probe).await.unwrap_or(Err(sqlx::Error::PoolTimedOut))?;
-    Ok(!rows.is_empty())
+/// Returns `true` if the server is known to cancel the query of a connection that our own pool closes.
+pub(crate) async fn is_watched(options: PgConnectOptions) -> bool {
+    let probe = async {
+        let mut connection = options.application_name("outpost probe").connect().await?;
+        watch_client(&mut connection).await?;
+        let rows = run(&mut connection, IS_WATCHED).await?;
+        connection.close().await.map(|()| !rows.is_empty())
+    };
+    // If the server is in trouble, the pool's health check reports that.
+    matches!(timeout(PROBE_TIMEOUT, probe).await, Ok(Ok(true)))
 }
 
 /// Waits for the query of a connection that has been released. Returns `false` if that has to be cancelled.

@@ -95,9 +95,12 @@ impl NodeDatabase {
     ) -> Result<Self, DatabaseError> {
         let mut target = PoolTarget::locate(follower.clone()).await?;
         let pool = match program.pool {
-            Some(pool) => pool::check(pool).await.map(|()| pool.clone())?,
+            Some(pool) => pool.clone(),
             None => target.open_pool(settings.sql.max_connections).await?,
         };
+        if let Some(problem) = pool::diagnose(&pool).await {
+            return Err(DatabaseError::Connect(problem));
+        }
         if !program.modules.is_empty() {
             pooler::check(&pool.connect_options()).await?;
         }

@@ -8,13 +8,14 @@ use std::{
     time::Duration,
 };
 
+use outpost_core::config::Secret;
 use outpost_migrate::text::{describe, location};
 use outpost_postgres::{LocatedPrimary, PrimaryFollower};
 use parking_lot::Mutex;
 use sqlx::{
     ConnectOptions as _, Connection as _, PgConnection, PgPool,
     pool::{PoolConnection, PoolConnectionMetadata},
-    postgres::{PgConnectOptions, PgPoolOptions, PgSslMode},
+    postgres::{PgConnectOptions, PgPoolOptions},
 };
 use tokio::time::{Instant, timeout};
 
@@ -100,8 +101,9 @@ pub(crate) struct PoolTarget {
     /// Whether the primary is being looked for.
     is_lost: bool,
     has_failed_over: bool,
-    /// Whether closing a direct connection would leave its query running.
-    needs_tunnel: bool,
+    /// Whether a direct connection to `primary` would be less secure, or would leave its query running when it is closed.
+    /// This is `None` until the pool first needs it.
+    needs_tunnel: Option<bool>,
 }
 
 impl PrimaryState {
@@ -130,27 +132,16 @@ impl PoolTarget {
     pub(crate) async fn locate(follower: PrimaryFollower) -> Result<Self, DatabaseError> {
         let primary = follower.locate().await?;
         let state = Arc::new(PrimaryState { follower, replaced_at: Mutex::default(), is_used: AtomicBool::new(false) });
-        Ok(Self { state, primary, is_lost: false, has_failed_over: false, needs_tunnel: false })
+        Ok(Self { state, primary, is_lost: false, has_failed_over: false, needs_tunnel: None })
     }
 
-    /// Returns a working pool on the primary, which cancels the queries that are abandoned.
+    /// Returns a pool that connects to the primary on demand.
     pub(crate) async fn open_pool(&mut self, max_connections: u32) -> Result<PgPool, DatabaseError> {
-        let options = self.pool_options().max_connections(max_connections);
-        let mut pool = options.clone().connect_lazy_with(self.connect_options().await?);
-        check(&pool).await?;
-        if !self.uses_tunnel() && !is_watched(&pool).await? {
-            self.needs_tunnel = true;
-            pool.close().await;
-            pool = options.connect_lazy_with(self.connect_options().await?);
-            check(&pool).await?;
-        }
-        Ok(pool)
-    }
-
-    fn pool_options(&self) -> PgPoolOptions {
+        let options = self.connect_options().await?;
         let state = Arc::clone(&self.state);
         let on_acquire = Arc::clone(&state);
-        PgPoolOptions::new()
+        let pool = PgPoolOptions::new()
+            .max_connections(max_connections)
             .test_before_acquire(false)
             .before_acquire(move |connection, metadata| {
                 let state = Arc::clone(&on_acquire);
@@ -161,10 +152,8 @@ impl PoolTarget {
                 let is_stale = state.is_stale(&metadata);
                 Box::pin(async move { Ok(!is_stale && finish_query(connection).await?) })
             })
-    }
-
-    fn uses_tunnel(&self) -> bool {
-        self.needs_tunnel || self.state.follower.is_stricter_than_sqlx(&self.primary)
+            .connect_lazy_with(options);
+        Ok(pool)
     }
 
     async fn find_primary(&mut self) -> Result<(), DatabaseError> {
@@ -173,6 +162,7 @@ impl PoolTarget {
             let found = follower.locate().await?;
             self.has_failed_over |= follower.is_cut_off(&self.primary, &found).await?;
             self.primary = found;
+            self.needs_tunnel = None;
             self.is_lost = false;
         }
         Ok(follower.keep_sentinel(&mut self.primary).await?)
@@ -181,13 +171,18 @@ impl PoolTarget {
     async fn connect_options(&mut self) -> Result<PgConnectOptions, DatabaseError> {
         self.find_primary().await?;
         let follower = &self.state.follower;
-        let mut options: PgConnectOptions = follower.url(&self.primary).await?.expose().parse()?;
-        if self.uses_tunnel() {
-            let (dir, port) = follower.tunnel(&self.primary).await?;
-            options = options.socket(dir).port(port).ssl_mode(PgSslMode::Disable);
+        let direct = parse(&follower.url(&self.primary).await?)?;
+        let needs_tunnel = match self.needs_tunnel {
+            Some(needs_tunnel) => needs_tunnel,
+            None => follower.is_stricter_than_sqlx(&self.primary) || !is_watched(direct.clone()).await,
+        };
+        self.needs_tunnel = Some(needs_tunnel);
+        if !needs_tunnel {
+            return Ok(direct);
         }
-        // PgBouncer rejects this parameter, which has made no difference since PostgreSQL 12.
-        Ok(options.extra_float_digits(None))
+        // The host is only for messages.
+        let (url, dir) = follower.tunnel(&self.primary).await?;
+        Ok(parse(&url)?.socket(dir).host(direct.get_host()))
     }
 
     /// Passes the current options to `apply`, and retires the open connections if the primary may have changed.
@@ -235,9 +230,9 @@ impl PoolTarget {
     }
 }
 
-/// Fails if a pool cannot provide a connection.
-pub(crate) async fn check(pool: &PgPool) -> Result<(), DatabaseError> {
-    diagnose(pool).await.map_or(Ok(()), |problem| Err(DatabaseError::Connect(problem)))
+fn parse(url: &Secret) -> sqlx::Result<PgConnectOptions> {
+    // PgBouncer rejects this parameter, which has made no difference since PostgreSQL 12.
+    Ok(url.expose().parse::<PgConnectOptions>()?.extra_float_digits(None))
 }
 
 /// Returns the reason why a pool cannot provide a connection. sqlx reports all of them as a timeout.

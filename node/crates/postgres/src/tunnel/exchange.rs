@@ -4,6 +4,7 @@
 
 /// What sqlx sends to test a connection: a `Sync` with nothing before it.
 pub(super) const PING: &[u8] = b"S\0\0\0\x04";
+pub(super) const TERMINATE: &[u8] = b"X\0\0\0\x04";
 
 const HEADER_SIZE: usize = 5;
 const CANCEL_REQUEST_CODE: u32 = 80_877_102;
@@ -79,9 +80,14 @@ impl Exchange {
         self.is_terminated
     }
 
+    /// Returns `true` unless the client has only sent part of a message.
+    pub(super) fn is_between_requests(&self) -> bool {
+        self.from_client.header.is_empty()
+    }
+
     /// Returns how the server would respond to a [`PING`], if that would have no other effect.
     pub(super) fn ping_response(&self) -> Option<[u8; 6]> {
-        let is_idle = !self.is_busy() && self.from_client.header.is_empty() && self.from_server.header.is_empty();
+        let is_idle = !self.is_busy() && self.is_between_requests() && self.from_server.header.is_empty();
         is_idle.then_some([b'Z', 0, 0, 0, 5, self.status])
     }
 
@@ -188,7 +194,7 @@ mod tests {
 
     /// Bodies that look like the messages which matter.
     fn bodies() -> impl Strategy<Value = Vec<Vec<u8>>> {
-        let parts = prop::sample::select(vec![PING.to_vec(), message(b'X', b""), message(b'Z', b"E"), vec![b'K'; 300]]);
+        let parts = prop::sample::select(vec![PING.to_vec(), TERMINATE.to_vec(), message(b'Z', b"E"), vec![b'K'; 300]]);
         vec(vec(parts, 0..4).prop_map(|parts| parts.concat()), 0..5)
     }
 

@@ -11,7 +11,7 @@ use tokio::{
 };
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
-use super::exchange::{Exchange, PING};
+use super::exchange::{Exchange, PING, TERMINATE};
 use crate::server::ServerStream;
 
 pub(super) const BUFFER_SIZE: usize = 32 << 10;
@@ -29,16 +29,22 @@ struct RelayState {
     exchange: Exchange,
     responded_at: Instant,
     query: Option<TaskTrackerToken>,
+    /// Whether the server has only received whole messages.
+    is_between_requests: bool,
 }
 
 impl<'a> Relay<'a> {
     pub(super) fn new(queries: &'a TaskTracker) -> Self {
-        let state = RelayState { exchange: Exchange::new(), responded_at: Instant::now(), query: None };
+        let state = RelayState {
+            exchange: Exchange::new(),
+            responded_at: Instant::now(),
+            query: None,
+            is_between_requests: false,
+        };
         Self { state: Mutex::new(state), queries }
     }
 
-    /// Closes `client` at the end, which is how it learns of an error. `server` stays open, since a pooler ignores the
-    /// cancel request of a client that has left.
+    /// Closes `client` at the end, which is how it learns of an error. The session stays open until [`Self::terminate`].
     pub(super) async fn run(&self, mut client: UnixStream, server: &mut ServerStream) -> io::Result<()> {
         let (from_client, to_client) = client.split();
         let (from_server, to_server) = split(server);
@@ -57,6 +63,14 @@ impl<'a> Relay<'a> {
         state.exchange.cancel_request()
     }
 
+    /// Ends the session. PgBouncer cannot cancel a query that is still waiting for a server, but this makes it drop that.
+    pub(super) async fn terminate(&self, server: &mut ServerStream) -> io::Result<()> {
+        if self.state.lock().is_between_requests {
+            server.write_all(TERMINATE).await?;
+        }
+        server.shutdown().await
+    }
+
     async fn forward_requests(
         &self,
         mut client: impl AsyncRead + Unpin,
@@ -72,6 +86,8 @@ impl<'a> Relay<'a> {
             } else if self.record_request(&buffer) {
                 server.write_all(&buffer).await?;
                 server.flush().await?;
+                let mut state = self.state.lock();
+                state.is_between_requests = state.exchange.is_between_requests();
             } else {
                 break;
             }
@@ -85,14 +101,15 @@ impl<'a> Relay<'a> {
         if state.responded_at.elapsed() < ALIVE_FOR { state.exchange.ping_response() } else { None }
     }
 
-    /// Returns `false` if the client is leaving in the middle of a query. That must not be forwarded: PgBouncer would
-    /// forget how to cancel the query, or run it if it is still waiting for a server.
+    /// Returns `false` if the client is leaving. Nobody would wait for any request that comes with that.
     fn record_request(&self, bytes: &[u8]) -> bool {
         let mut state = self.state.lock();
         state.exchange.record_request(bytes);
         if state.exchange.is_terminated() {
-            return state.query.is_none();
+            return false;
         }
+        // The relay can end at any point while these bytes are written.
+        state.is_between_requests = false;
         if state.exchange.is_busy() {
             state.query.get_or_insert_with(|| self.queries.token());
         }
@@ -143,7 +160,6 @@ mod tests {
     const KEY: &[u8] = b"K\0\0\0\x0c12345678";
     const READY: &[u8] = b"Z\0\0\0\x05I";
     const QUERY: &[u8] = b"Q\0\0\0\x0bSELECT\0";
-    const TERMINATE: &[u8] = b"X\0\0\0\x04";
 
     async fn pass(bytes: &[u8], from: &mut (impl AsyncWrite + Unpin), to: &mut (impl AsyncRead + Unpin)) {
         from.write_all(bytes).await.unwrap();
@@ -152,7 +168,7 @@ mod tests {
         assert_eq!(received, bytes);
     }
 
-    /// Logs in and runs `session`. Returns what else the server has received, and whether a query needs cancelling.
+    /// Logs in and runs `session`. Returns what the server receives afterwards, and whether a query needs cancelling.
     async fn relay(session: impl AsyncFnOnce(&mut UnixStream, &mut DuplexStream)) -> (Vec<u8>, bool) {
         let (mut client, near) = UnixStream::pair().unwrap();
         let (mut server, far) = tokio::io::duplex(BUFFER_SIZE);
@@ -166,27 +182,33 @@ mod tests {
             client.shutdown().await.unwrap();
         };
         tokio::join!(relay.run(near, &mut far), drive).0.unwrap();
-        drop(far);
+        relay.terminate(&mut far).await.unwrap();
         let mut rest = Vec::new();
         server.read_to_end(&mut rest).await.unwrap();
         (rest, relay.cancel_request().is_some())
     }
 
     #[tokio::test]
-    async fn idle_client_says_goodbye_to_the_server() {
-        let outcome = relay(async |client, _| client.write_all(TERMINATE).await.unwrap()).await;
+    async fn query_that_comes_with_the_end_of_the_session_is_not_run() {
+        let outcome = relay(async |client, _| client.write_all(&[QUERY, TERMINATE].concat()).await.unwrap()).await;
         assert_eq!(outcome, (TERMINATE.to_vec(), false));
     }
 
     #[tokio::test]
-    async fn client_that_leaves_during_a_query_only_causes_a_cancel_request() {
+    async fn client_that_leaves_during_a_query_causes_a_cancel_request() {
         for goodbye in [TERMINATE, b""] {
             let outcome = relay(async |client, server| {
                 pass(QUERY, client, server).await;
                 client.write_all(goodbye).await.unwrap();
             });
-            assert_eq!(outcome.await, (Vec::new(), true));
+            assert_eq!(outcome.await, (TERMINATE.to_vec(), true));
         }
+    }
+
+    #[tokio::test]
+    async fn nothing_is_appended_to_part_of_a_message() {
+        let outcome = relay(async |client, server| pass(&QUERY[..QUERY.len() - 2], client, server).await).await;
+        assert_eq!(outcome, (Vec::new(), false));
     }
 
     #[tokio::test(start_paused = true)]
@@ -201,6 +223,6 @@ mod tests {
             pass(PING, client, server).await;
             pass(READY, server, client).await;
         });
-        assert_eq!(outcome.await, (Vec::new(), false));
+        assert_eq!(outcome.await, (TERMINATE.to_vec(), false));
     }
 }
