@@ -7,16 +7,9 @@ use std::sync::{
 
 use outpost::{App, BoxError, Context, Cron, Module};
 use outpost_proto::admin::v1::PauseMethodRequest;
-use outpost_tests::{
-    admin::shown_for,
-    durations::MINUTE,
-    engine::Engine,
-    on_both_engines,
-    steps::{
-        Program, ProviderCall, REMINDING, Rig, Steps, task,
-        v1::{Plan, sender_server::SenderCall},
-    },
-};
+use outpost_tests::{admin::shown_for, durations::MINUTE, engine::Engine, on_both_engines};
+
+use crate::fixture::{Office, Program, ProviderCall, Rig, SenderHandle, task};
 
 on_both_engines!(taken_over_database_starts_with_all_deliveries_paused);
 
@@ -39,34 +32,33 @@ async fn taken_over_database_starts_with_all_deliveries_paused(engine: Engine) {
         let runs = Arc::clone(&runs);
         move |node: &str| with_cron_job(Program::PLAIN.app(&rig, node), Arc::clone(&runs))
     };
-    let mut steps = Steps { cluster: engine.nodes(1).start_each(app).await, rig };
-    steps.send("ada", [ProviderCall::mail(&task("call")).after(MINUTE)]).await;
-    let reminded = Plan { key: REMINDING.to_owned(), task: Some(task("reminder")), ..Plan::default() };
-    steps.send(REMINDING, [SenderCall::send(&reminded).typed()]).await;
+    let mut office = Office { cluster: engine.nodes(1).start_each(app).await, rig };
+    office.send("ada", [ProviderCall::mail(task("call")).after(MINUTE)]).await;
+    office.cluster.handle::<SenderHandle>("n1").remind("bob", task("reminder")).await.unwrap();
 
     // A restart alone pauses nothing.
-    steps.cluster.stop("n1").await;
-    steps.cluster.restart("n1").await;
-    assert_eq!(steps.cluster.view_at("n1").await.paused_methods, []);
-    steps.cluster.stop("n1").await;
+    office.cluster.stop("n1").await;
+    office.cluster.restart("n1").await;
+    assert_eq!(office.cluster.view_at("n1").await.paused_methods, []);
+    office.cluster.stop("n1").await;
     engine.sql("UPDATE outpost_cluster SET secret_id = '', name = ''").await;
     let earlier_runs = runs.load(SeqCst);
-    steps.cluster.restart("n1").await;
+    office.cluster.restart("n1").await;
 
-    steps.cluster.advance(3 * MINUTE).await;
-    shown_for(&steps.cluster, "sender", "all deliveries are paused").await;
-    assert_eq!((steps.rig.count(""), runs.load(SeqCst)), (0, earlier_runs));
+    office.cluster.advance(3 * MINUTE).await;
+    shown_for(&office.cluster, "sender", "all deliveries are paused").await;
+    assert_eq!((office.rig.count(""), runs.load(SeqCst)), (0, earlier_runs));
     assert_eq!(engine.sql("SELECT sum(reminder_count) FROM outpost_entities").await, ["1"]);
 
     let resume = PauseMethodRequest { method: "*".to_owned(), ..PauseMethodRequest::default() };
-    steps.cluster.any_admin().pause_method(resume).await.unwrap();
-    steps.rig.attempted("call", 1).await;
-    steps.rig.attempted("reminder", 1).await;
-    steps.cluster.wait_idle().await;
+    office.cluster.any_admin().pause_method(resume).await.unwrap();
+    office.rig.attempted("call", 1).await;
+    office.rig.attempted("reminder", 1).await;
+    office.cluster.wait_idle().await;
     assert!(runs.load(SeqCst) > earlier_runs);
 
     // The store has an owner again, so the next start is an ordinary one.
-    steps.cluster.stop("n1").await;
-    steps.cluster.restart("n1").await;
-    assert_eq!(steps.cluster.view_at("n1").await.paused_methods, []);
+    office.cluster.stop("n1").await;
+    office.cluster.restart("n1").await;
+    assert_eq!(office.cluster.view_at("n1").await.paused_methods, []);
 }

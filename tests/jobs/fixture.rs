@@ -18,12 +18,13 @@ use outpost_testkit::{Setup, TestCluster, until};
 use outpost_tests::{
     admin,
     attempts::{self, Behavior},
+    durations::MINUTE,
 };
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
 const APPLY: &str = "/Ledger/apply";
-const CHARGE: &str = "/Provider/charge";
+pub(crate) const CHARGE: &str = "/Provider/charge";
 pub(crate) const MAIL: &str = "/Provider/mail";
 pub(crate) const NOTIFY: &str = "/Provider/notify";
 pub(crate) const CHARGED: &str = "/Sender/charged";
@@ -136,12 +137,29 @@ impl Sender {
         self.record(sender, &reply.request.task, &reply.outcome).await
     }
 
+    pub async fn notified(
+        &self,
+        sender: &mut Entity<Vec<String>>,
+        reply: Reply<ProviderNotifyArgs, ()>,
+    ) -> Result<(), Status> {
+        self.record(sender, &reply.request.task, &reply.outcome).await
+    }
+
     pub async fn applied(
         &self,
         sender: &mut Entity<Vec<String>>,
         reply: Reply<LedgerApplyArgs, ()>,
     ) -> Result<(), Status> {
         self.record(sender, &reply.request.task, &reply.outcome).await
+    }
+
+    /// Attempts a task in a minute.
+    pub async fn remind(&self, sender: &mut Entity<Vec<String>>, task: Task) -> Result<(), Status> {
+        sender.remind("later", SenderCall::wake(sender.key(), task).after(MINUTE))
+    }
+
+    pub async fn wake(&self, _sender: &mut Entity<Vec<String>>, task: Task) -> Result<(), Status> {
+        task.attempt(&self.rig, "reminder").await.map(drop)
     }
 
     pub async fn outcomes(&self, sender: &Entity<Vec<String>>) -> Vec<String> {
@@ -177,6 +195,7 @@ async fn enqueue_mail(State(jobs): State<JobQueue<ProviderHandle>>, Path(id): Pa
 #[derive(Clone, Copy)]
 pub(crate) struct Program {
     pub(crate) provider: fn(Module) -> Module,
+    pub(crate) ledger: fn(Module) -> Module,
     /// Whether the provider runs on every node instead of on one.
     pub(crate) is_replicated: bool,
     /// Whether to add the `api` and `site` modules, which enqueue jobs.
@@ -184,7 +203,7 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    pub(crate) const PLAIN: Self = Self { provider: |it| it, is_replicated: false, enqueues: false };
+    pub(crate) const PLAIN: Self = Self { provider: |it| it, ledger: |it| it, is_replicated: false, enqueues: false };
 
     pub(crate) fn with_provider(provider: fn(Module) -> Module) -> Self {
         Self { provider, ..Self::PLAIN }
@@ -194,7 +213,7 @@ impl Program {
         let provider = if self.is_replicated { provider(rig).on_every_node() } else { provider(rig).on_one_node() };
         let app = App::new("office", "1.0.0")
             .add(sender(rig))
-            .add(ledger(rig))
+            .add((self.ledger)(ledger(rig)))
             .add((self.provider)(provider))
             .add(Module::service("archive", || Archive));
         if self.enqueues { app.add(api(rig, node)).add(Module::web("site", site).on_every_node()) } else { app }
