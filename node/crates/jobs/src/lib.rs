@@ -12,6 +12,15 @@
 //!            runner::backlog counts the jobs, and wakes the workers that have missed a notice
 //! ```
 //!
+//! Every decision about a job is made in this crate. To follow one down to the database, continue in this order:
+//!
+//! 1. `outpost-sqlx` has the transactions at both ends. Its `commit` stores the messages of a `Tx`. Its `method` and
+//!    `delivery` begin the `Tx` of a method, and end the job in the same commit.
+//! 2. `outpost-store` has the row and the statements in `jobs`, the ID of an attempt in `delivery`, and the SQL functions
+//!    `outpost_send` and `outpost_end_job` in `migrations`.
+//!
+//! The call to the method takes the same route as any other call, with that ID in a header.
+//!
 //! A job is a row in the store that belongs to no node. Notices are broadcasts, and only hints: whoever receives one
 //! reads the store. The events and one-way calls of a SQL transaction are jobs too. Those of an entity wait in its shard's
 //! outbox instead, which `outpost-entity` delivers with the same [`delivery`] engine, as it does reminders.
