@@ -61,7 +61,9 @@ async fn start_database(link: Link) -> (Postgres, Option<Box<dyn Any>>, String) 
             (Some(Box::new(proxy)), url)
         }
         Link::Pooled => {
-            let (bouncer, port) = database.bouncer_with("pool_mode = session\ndefault_pool_size = 30").await;
+            let settings =
+                "pool_mode = session\ndefault_pool_size = 30\nignore_startup_parameters = extra_float_digits";
+            let (bouncer, port) = database.bouncer_with(settings).await;
             (Some(Box::new(bouncer)), database.url_at(port))
         }
     };
