@@ -221,7 +221,7 @@ impl RandomBatch<'_> {
 
     fn end(&mut self, id: DeliveryId) -> DeliveryReport {
         let reply = Reply { outcome: Some(Outcome::Done(bytes(self.rng).into())), ..Reply::default() };
-        let update = if id.has_reply() { DeliveryUpdate::Reply(reply) } else { DeliveryUpdate::Delete };
+        let update = if id.has_reply() { DeliveryUpdate::Reply(reply) } else { DeliveryUpdate::End };
         DeliveryReport { id, update }
     }
 }

@@ -7,9 +7,12 @@ use std::{
 
 use bytes::Bytes;
 use http::header::AsHeaderName;
-use outpost_call::context::{
-    trace::{TRACEPARENT, TRACESTATE, Trace},
-    wire::{Decode, Encode},
+use outpost_call::{
+    context::{
+        trace::{TRACEPARENT, TRACESTATE, Trace},
+        wire::{Decode, Encode},
+    },
+    routing::shard::key_field,
 };
 use outpost_module::service::envelope::{JsonRequest, MethodArgs};
 use outpost_proto::{
@@ -20,6 +23,8 @@ use tonic::{Status, metadata::MetadataMap};
 
 use crate::{description::JobId, reply::ReplyMethod, routes::MethodRoutes};
 
+/// Maximum size of a single request, in bytes.
+const MAX_REQUEST_BYTES: usize = 256 << 10;
 /// Maximum size of a stored trace header, in bytes. W3C Trace Context only requires propagating 512 characters of
 /// `tracestate`.
 const MAX_TRACE_HEADER_LEN: usize = 512;
@@ -318,4 +323,25 @@ fn current_trace() -> String {
 
 fn trace_header(headers: &MetadataMap, name: impl AsHeaderName) -> Option<&str> {
     headers.as_ref().get(name)?.to_str().ok().filter(|text| text.len() <= MAX_TRACE_HEADER_LEN)
+}
+
+/// Validates a call's key up front, since the receiver would reject every attempt.
+pub(crate) fn check_key(call: &Call) -> Result<(), Status> {
+    let Some(key) = &call.key else { return Ok(()) };
+    key_field::check("key", key.as_bytes()).map_err(|_| {
+        Status::invalid_argument(format!("invalid key in call to `{}`: expected 1 to 1,024 bytes", call.method))
+    })
+}
+
+/// Checks that a call's request could be encoded, and is small enough to be stored.
+pub(crate) fn check_request(call: &Call) -> Result<(), Status> {
+    call.check_encoded()?;
+    let Call { method, request, .. } = call;
+    match request.len() {
+        0..=MAX_REQUEST_BYTES => Ok(()),
+        size => Err(Status::invalid_argument(format!(
+            "message for `{method}` is {size} bytes, which exceeds the limit of {MAX_REQUEST_BYTES} for a stored call; \
+             store the payload elsewhere and send its ID instead"
+        ))),
+    }
 }

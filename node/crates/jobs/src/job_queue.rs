@@ -21,11 +21,11 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::{
-    call::{Call, JobAction},
+    call::{Call, JobAction, check_key, check_request},
     description::{Job, JobId, describe},
     messages::DbTransaction,
     new_job,
-    outbox::{check_key, check_reply_method, check_request},
+    outbox::check_reply_method,
     queue::Queue,
     queue_options::{JobLimits, stored_key},
     runner::{JobRunner, id_problem},
@@ -164,6 +164,20 @@ impl<R: Receivers> JobQueue<R> {
     /// outcome, even if the job is cancelled.
     ///
     /// # Examples
+    ///
+    /// ```
+    /// use outpost::{BoxError, Db, JobQueue};
+    /// # use outpost_docs::v1::{CounterCall, CounterHandle, Name};
+    ///
+    /// async fn sign_up(db: &Db, jobs: &JobQueue<CounterHandle>, name: String) -> Result<(), BoxError> {
+    ///     let mut tx = db.begin().await?;
+    ///     sqlx::query("INSERT INTO users (name) VALUES ($1)").bind(&name).execute(&mut *tx).await?;
+    ///     jobs.enqueue_in(&mut tx, CounterCall::add(&Name { name }))?;
+    ///     Ok(tx.commit().await?)
+    /// }
+    /// ```
+    ///
+    /// An entity can keep the ID, to cancel the job later:
     ///
     /// ```
     /// use outpost::{Entity, JobId, JobQueue};

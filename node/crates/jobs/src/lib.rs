@@ -3,23 +3,29 @@
 //! # The path of a job
 //!
 //! ```text
-//! any node:  job_queue: enqueue_in ─▶ new_job ─▶ messages ─▶ the transaction commits the row ─▶ a notice
+//! any node:  job_queue: enqueue_in ─▶ new_job ─▶ messages ─▶ the transaction commits the row ─▶ messages: a notice
 //!
-//! a host:    runner::worker claims the row ─▶ runner::claimed_attempt ─▶ delivery::engine: ID and timeout
-//!            ─▶ delivery::saved_call calls the method ─▶ runner::transition decides the next state
+//! a host:    runner::tasks starts a runner::worker for each queue, which claims rows
+//!            ─▶ runner::claimed_attempt ─▶ delivery::engine: ID and timeout
+//!            ─▶ runner::method ─▶ delivery::saved_call: the method runs, and commits its `Tx`
+//!            ─▶ runner::transition decides the next state ─▶ runner::claimed_attempt: save
 //!
 //! any node:  runner::sweeper releases the claims of dead processes, and ends cancelled and expired jobs
 //!            runner::backlog counts the jobs, and wakes the workers that have missed a notice
 //! ```
 //!
+//! An attempt is a gRPC call, even on one node, whose header `DELIVERY_ID` names the job and its claim. If the method takes
+//! a `Tx`, its commit records a *pending end* in the job's row (`PendingEnd::Applied`), after which no other attempt can
+//! commit. The response says so with the header `DELIVERY_ENDED`, which becomes `CallResult::Applied`, and `save` then
+//! stores `succeeded`. After a crash, the sweeper does that.
+//!
 //! Every decision about a job is made in this crate. To follow one down to the database, continue in this order:
 //!
-//! 1. `outpost-sqlx` has the transactions at both ends. Its `commit` stores the messages of a `Tx`. Its `method` and
-//!    `delivery` begin the `Tx` of a method, and end the job in the same commit.
-//! 2. `outpost-store` has the row and the statements in `jobs`, the ID of an attempt in `delivery`, and the SQL functions
-//!    `outpost_send` and `outpost_end_job` in `migrations`.
-//!
-//! The call to the method takes the same route as any other call, with that ID in a header.
+//! 1. `outpost-sqlx` has the transactions at both ends. `tx` and `commit` store the messages of a `Tx`. `method` and
+//!    `delivery` begin the `Tx` of a method, and add the pending end to its commit.
+//! 2. `outpost-store` has the ID of an attempt in `delivery`, the row and its statements in `jobs`, and the functions
+//!    `outpost_send` and `outpost_end_job` in `migrations/001-postgres.sql`. A pending end is the column `mark` there, and
+//!    a sequence is `stream`.
 //!
 //! A job is a row in the store that belongs to no node. Notices are broadcasts, and only hints: whoever receives one
 //! reads the store. The events and one-way calls of a SQL transaction are jobs too. Those of an entity wait in its shard's

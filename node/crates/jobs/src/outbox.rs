@@ -4,26 +4,20 @@ use std::{marker::PhantomData, sync::Arc};
 
 use outpost_call::{
     context::wire::Event,
-    routing::{
-        receivers::{Receivers, Receives},
-        shard::key_field,
-    },
+    routing::receivers::{Receivers, Receives},
 };
 use outpost_core::util::Opaque;
 use outpost_module::{Context, FactoryInputs, Parameter, Requirements, factory::EventType};
 use tonic::Status;
 
 use crate::{
-    call::Call,
+    call::{Call, check_key, check_request},
     new_job,
     outbox_routes::{OutboxBacklog, OutboxRoutes},
     routes::MethodRoutes,
     runner::JobRunner,
     transaction::{CallSender, Transaction},
 };
-
-/// Maximum size of a single request, in bytes.
-const MAX_REQUEST_BYTES: usize = 256 << 10;
 
 /// A transactional outbox for sending one-way calls.
 ///
@@ -175,27 +169,6 @@ pub(crate) fn check_reply_method(context: &Context, routes: &MethodRoutes, call:
 }
 
 const NOT_DURABLE: &str = "cannot send a message with an entity that is not durable; send it with a `Tx` instead";
-
-/// Validates a call's key up front, since the receiver would reject every attempt.
-pub(crate) fn check_key(call: &Call) -> Result<(), Status> {
-    let Some(key) = &call.key else { return Ok(()) };
-    key_field::check("key", key.as_bytes()).map_err(|_| {
-        Status::invalid_argument(format!("invalid key in call to `{}`: expected 1 to 1,024 bytes", call.method))
-    })
-}
-
-/// Checks that a call's request could be encoded, and is small enough to be stored.
-pub(crate) fn check_request(call: &Call) -> Result<(), Status> {
-    call.check_encoded()?;
-    let Call { method, request, .. } = call;
-    match request.len() {
-        0..=MAX_REQUEST_BYTES => Ok(()),
-        size => Err(Status::invalid_argument(format!(
-            "message for `{method}` is {size} bytes, which exceeds the limit of {MAX_REQUEST_BYTES} for a stored call; \
-             store the payload elsewhere and send its ID instead"
-        ))),
-    }
-}
 
 impl<R: Receivers> Parameter for Outbox<R> {
     fn declare(requirements: &mut Requirements) {

@@ -62,8 +62,8 @@ impl Db {
             async move {
                 let mut attempt = DeliveryTx::begin(&db, delivery).await?;
                 attempt.tx().failover().guard(pin!(call(work, attempt.tx()))).await?;
-                attempt.commit(DeliveryUpdate::Delete).await?;
-                Ok(CallResult::Taken(None))
+                attempt.commit(DeliveryUpdate::End).await?;
+                Ok(CallResult::Applied(None))
             }
             .boxed()
         };

@@ -1,10 +1,12 @@
-//! Runs a method that takes a `&mut Tx`. `#[outpost::service]` generates the calls into this module.
+//! Runs a method that takes a `&mut Tx`. `#[outpost::service]` wraps it in [`WithDb::begin`] and [`MethodTx::end`].
 //!
 //! ```text
 //! a delivery ───────────────▶ begin ─────────────────────────▶ method ─▶ end the delivery ─┐
 //! a call with a key or an ID ▶ begin ─▶ claim it, or replay ──▶ method ─▶ store the result ─┼─▶ commit
 //! any other call ───────────▶ begin ─────────────────────────▶ method ─────────────────────┘
 //! ```
+//!
+//! A request is a delivery if it has a [`DeliveryId`] in its headers.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -183,7 +185,7 @@ impl MethodTx {
 
 fn end_of_call(delivery: &DeliveryId, result: Result<Vec<u8>, Status>) -> Result<DeliveryUpdate, Status> {
     if !delivery.has_reply() {
-        return Ok(DeliveryUpdate::Delete);
+        return Ok(DeliveryUpdate::End);
     }
     let outcome = match result {
         Ok(response) => {

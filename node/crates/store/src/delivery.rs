@@ -97,7 +97,8 @@ pub struct DeliveryReport {
 pub enum DeliveryUpdate {
     /// Replaces the delivery history.
     Attempts(Attempts),
-    Delete,
+    /// Ends a call that has no reply. An outbox entry is deleted, and a job gets a pending end.
+    End,
     /// Turns the call into its reply.
     Reply(Reply),
 }
@@ -115,7 +116,7 @@ impl DeliveryReport {
             DeliveryUpdate::Attempts(attempts) if attempts.is_dead_letter => DEAD_LETTER,
             DeliveryUpdate::Attempts(attempts) if attempts.claim.is_some() => CLAIMED,
             DeliveryUpdate::Attempts(attempts) => i64::try_from(attempts.retry_ms).unwrap_or(i64::MAX - 1),
-            DeliveryUpdate::Delete | DeliveryUpdate::Reply(_) => 0,
+            DeliveryUpdate::End | DeliveryUpdate::Reply(_) => 0,
         }
     }
 

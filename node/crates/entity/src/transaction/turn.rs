@@ -488,7 +488,7 @@ impl EntityTurn<'_> {
 /// Returns the update that ends a call from the outbox, when its change is committed with the given result.
 fn end_of_call(id: DeliveryId, result: &Result<&dyn Encode, Status>) -> Result<DeliveryReport, Status> {
     if !id.has_reply() {
-        return Ok(DeliveryReport { id, update: DeliveryUpdate::Delete });
+        return Ok(DeliveryReport { id, update: DeliveryUpdate::End });
     }
     let outcome = match result {
         Ok(response) => {

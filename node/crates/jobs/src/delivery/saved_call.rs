@@ -53,7 +53,7 @@ pub struct AttemptResponse {
 /// The result of an attempt that ends its call.
 pub enum CallResult {
     /// The receiver ended the call in its own commit. The outcome is given if that commit stored it as the reply.
-    Taken(Option<Outcome<Bytes>>),
+    Applied(Option<Outcome<Bytes>>),
     /// The attempt determined the outcome, regardless of any earlier attempts.
     Ended(Outcome<Bytes>),
     /// The attempt had no effect, and another one would be refused too.
@@ -75,7 +75,7 @@ impl AttemptResponse {
         if response_headers.get(headers::DELIVERY_ENDED) == Some(&nonce) {
             let is_stored =
                 response_headers.get(headers::DELIVERY_REPLIED) == Some(&nonce) && status.code() == Code::Ok;
-            return Ok(CallResult::Taken(if is_stored { message.clone().map(Outcome::Done) } else { None }));
+            return Ok(CallResult::Applied(if is_stored { message.clone().map(Outcome::Done) } else { None }));
         }
         if status.code() == Code::Ok {
             let outcome = if id.has_reply() { success(message.clone()) } else { Outcome::Done(Bytes::new()) };

@@ -167,8 +167,8 @@ impl ClaimedAttempt {
         let result = std::mem::replace(&mut self.result, Err(None));
         Some(match outcome {
             DeliveryOutcome::Delivered => match result.ok()? {
-                CallResult::Taken(None) if self.delivery.has_reply() => return None,
-                CallResult::Taken(outcome) => {
+                CallResult::Applied(None) if self.delivery.has_reply() => return None,
+                CallResult::Applied(outcome) => {
                     transition.applied().log_attempt("").complete(&outcome.unwrap_or(Outcome::Done(Vec::new().into())))
                 }
                 CallResult::Ended(outcome) => match &outcome {

@@ -192,7 +192,7 @@ impl DeliveryBatch {
     /// Handles the result of an attempt that ends its call. `history` describes the attempts before it.
     fn delivered(&mut self, entry: &Arc<OutboxEntry>, history: &Attempts, result: CallResult) -> StreamStatus {
         match result {
-            CallResult::Taken(outcome) => {
+            CallResult::Applied(outcome) => {
                 if entry.id.has_reply() {
                     self.dispatcher.schedule_reply(entry, outcome.as_ref());
                 }

@@ -117,7 +117,7 @@ pub(super) fn final_report(entry: &OutboxEntry, outcome: &Outcome<Bytes>) -> Del
     let update = if entry.id.has_reply() && !loses_reply {
         DeliveryUpdate::Reply(outcome.to_wire(&entry.id.method))
     } else {
-        DeliveryUpdate::Delete
+        DeliveryUpdate::End
     };
     DeliveryReport { id: entry.id.clone(), update }
 }

@@ -59,7 +59,7 @@ impl<'a> EntryDelivery<'a> {
             is_marked: false,
             has_flag: false,
             is_in_doubt: false,
-            result: CallResult::Taken(None),
+            result: CallResult::Applied(None),
             last_error: None,
         }
     }
