@@ -131,12 +131,7 @@ pub(super) async fn wire(
     };
     let (driver_commands, ingress) = match serving.await {
         Ok(started) => started,
-        Err(error) => {
-            // Otherwise, the next release would have to wait for the lease of this one.
-            cluster.log.lease().revoke();
-            cluster.leave(Instant::now()).await;
-            return Err(error);
-        }
+        Err(error) => return Err(abandon_start(cluster, error).await),
     };
     startup.check_readiness(&cluster, &driver_commands);
     startup.become_ready(&cluster, state_check);
@@ -173,6 +168,13 @@ pub(super) async fn wire(
         _control: runtimes.control,
         _name_lock: storage.name_lock,
     })
+}
+
+/// Leaves the cluster after a failed start, so that the next release doesn't have to wait for the lease of this one.
+async fn abandon_start(cluster: Cluster, error: StartError) -> StartError {
+    cluster.log.lease().revoke();
+    cluster.leave(Instant::now()).await;
+    error
 }
 
 fn cluster_name<'a>(app: &'a App, settings: &'a Settings) -> &'a str {
