@@ -11,7 +11,7 @@ use outpost_core::machine::clock;
 use outpost_migrate::text::{code, literal};
 use outpost_store::delivery::{DeliveryId, DeliveryReport, DeliveryUpdate};
 use sqlx::AssertSqlSafe;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout;
 
 use crate::{
     Db, Tx,
@@ -31,12 +31,13 @@ pub(crate) struct DeliveryTx {
 }
 
 impl DeliveryTx {
-    /// Waits for a connection for up to a quarter of the attempt's time. An error doesn't count as a failed attempt.
+    /// Waits for a permit, and then for a connection. An error doesn't count as a failed attempt.
+    ///
+    /// Each gets a quarter of the attempt's time. Under overload, a permit goes to the attempt that has waited the longest,
+    /// so with a shared limit, nearly every attempt would time out during its `BEGIN`.
     pub(crate) async fn begin(db: &Db, delivery: DeliveryId) -> Result<Self, CallError> {
-        let remaining = deadline::remaining();
-        let wait_until = Instant::now() + remaining.map_or(DEFAULT_WAIT, |remaining| remaining / 4);
-        let Ok(Ok(permit)) = timeout_at(wait_until, db.pools().delivery_permits().acquire(&delivery.method)).await
-        else {
+        let limit = deadline::remaining().map_or(DEFAULT_WAIT, |remaining| remaining / 4);
+        let Ok(Ok(permit)) = timeout(limit, db.pools().delivery_permits().acquire(&delivery.method)).await else {
             return Err(CallError::NoTransaction("other jobs are using their half of `sql.max_connections`"));
         };
         let tag = SessionTag::new(db.pool().connect_options());
@@ -45,7 +46,7 @@ impl DeliveryTx {
         if let Some(limit_ms) = idle_limit_ms() {
             statement += &format!("; SET LOCAL idle_in_transaction_session_timeout = {limit_ms}");
         }
-        match timeout_at(wait_until, db.begin_with(AssertSqlSafe(statement))).await {
+        match timeout(limit, db.begin_with(AssertSqlSafe(statement))).await {
             Ok(Ok(tx)) => Ok(Self { tx: AttemptTx::new(tx, tag, permit), delivery }),
             Ok(Err(error)) => Err(no_transaction(&error)),
             Err(_) => Err(no_transaction(&sqlx::Error::PoolTimedOut)),
