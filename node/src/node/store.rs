@@ -51,8 +51,7 @@ impl StorageBackends {
         let mut url = settings.store.url.expose();
         // Replicas of an application that only has a database for itself should not turn into a cluster unasked.
         let is_implicit = configuration.origin("store.url").ends_with("DATABASE_URL");
-        let is_needed = cfg!(not(feature = "sqlite"))
-            || settings.cluster.secret().is_some()
+        let is_needed = settings.cluster.secret().is_some()
             || app.uses_db()
             || app.modules.iter().any(|it| it.class() == StateClass::Durable || it.uses_jobs());
         if url.is_empty() || (is_implicit && !is_needed) {
