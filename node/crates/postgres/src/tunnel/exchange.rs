@@ -2,7 +2,7 @@
 //!
 //! See [the protocol](https://www.postgresql.org/docs/current/protocol-flow.html). The bytes can be split anywhere.
 
-/// What sqlx sends to test a connection: a `Sync` with nothing before it.
+/// sqlx tests a connection by sending this message, which is a `Sync` with nothing before it.
 pub(super) const PING: &[u8] = b"S\0\0\0\x04";
 pub(super) const TERMINATE: &[u8] = b"X\0\0\0\x04";
 
@@ -104,7 +104,7 @@ impl Exchange {
 /// Splits one direction into messages, without buffering more than the start of each.
 #[derive(Debug, Default)]
 struct Framer {
-    /// What has been read of the current message's type and length.
+    /// The framer collects the current message's type and length here.
     header: Vec<u8>,
     /// The start of its body.
     body: Vec<u8>,
