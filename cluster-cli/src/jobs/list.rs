@@ -106,7 +106,7 @@ impl JobListing {
         state: Option<JobState>,
         selection: &DeliverySelection,
     ) -> Result<Self, CliError> {
-        let JobsResponse { jobs, is_truncated } = match fetch_jobs(admin, args).await {
+        let JobsResponse { jobs, is_truncated, .. } = match fetch_jobs(admin, args).await {
             // A method that has been removed can still have a backlog.
             Err(error) if error.has_code(Code::NotFound) && !selection.is_empty() => JobsResponse::default(),
             result => result?,
@@ -166,7 +166,14 @@ async fn fetch_jobs(admin: &Admin, args: &JobListArgs) -> Result<JobsResponse, C
         filter: Some(delivery_filter(&args.filter)),
         ..JobsRequest::default()
     };
-    fetch(admin, request).await
+    let response = fetch(admin, request).await?;
+    let FilterArgs { module, kind, key, .. } = &args.filter;
+    if !response.is_filtered && (module.is_some() || kind.is_some() || key.is_some()) {
+        return Err(CliError::Failed(
+            "the node is too old to filter jobs by --module, --kind or --key; upgrade it, or use --method".to_owned(),
+        ));
+    }
+    Ok(response)
 }
 
 fn is_in_jobs_table(kind: &str) -> bool {

@@ -279,8 +279,10 @@ impl Admin for FakeAdmin {
         Err(Status::unimplemented("only tested against a real node"))
     }
 
+    /// Responds like a node that doesn't know the request's filters.
     async fn jobs(&self, _: Request<v1::JobsRequest>) -> Result<Response<v1::JobsResponse>, Status> {
-        Err(Status::unimplemented("only tested against a real node"))
+        let job = v1::Job { id: "unfiltered".to_owned(), ..v1::Job::default() };
+        Ok(Response::new(v1::JobsResponse { jobs: vec![job], ..v1::JobsResponse::default() }))
     }
 
     async fn change_job(&self, _: Request<v1::ChangeJobRequest>) -> Result<Response<v1::Job>, Status> {

@@ -389,3 +389,13 @@ async fn retry_fails_if_node_or_shard_is_unreachable() {
     let error = output.failed(1);
     assert!(error.contains("node-3: node is down") && error.contains("module cart is degraded"), "{error}");
 }
+
+#[tokio::test]
+async fn list_refuses_a_filter_that_the_node_ignores() {
+    let fake = FakeCluster::start().await;
+    assert!(fake.run(&["job", "list", "--state", "ready"]).await.ok().contains("unfiltered"));
+    for filter in [["--module", "cart"], ["--kind", "cron"], ["--key", "ada"]] {
+        let error = fake.run(&[&["job", "list", "--state", "ready"][..], &filter].concat()).await.failed(1);
+        assert!(error.contains("the node is too old to filter jobs"), "{error}");
+    }
+}

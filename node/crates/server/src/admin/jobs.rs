@@ -47,7 +47,8 @@ impl AdminService {
         request: &JobsRequest,
     ) -> Result<JobsResponse, AdminError> {
         if !request.id.is_empty() {
-            return Ok(JobsResponse { jobs: vec![self.find_job(operator, &request.id).await?], is_truncated: false });
+            let job = self.find_job(operator, &request.id).await?;
+            return Ok(JobsResponse { jobs: vec![job], ..JobsResponse::default() });
         }
         let method = if request.method.is_empty() { None } else { Some(method_path(&self.state(), &request.method)?) };
         let state = JobState::from_name(&request.state);
@@ -66,7 +67,7 @@ impl AdminService {
         let is_truncated = jobs.len() > limit;
         jobs.truncate(limit);
         jobs.retain(|job| operator.may_change(&module_of(job)).is_ok());
-        Ok(JobsResponse { jobs, is_truncated })
+        Ok(JobsResponse { jobs, is_truncated, is_filtered: true })
     }
 
     pub(super) async fn retry_or_cancel_job(
