@@ -20,7 +20,7 @@ use std::{
 use outpost_core::machine::net::{UnixListener, UnixStream};
 use parking_lot::Mutex;
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    io::{AsyncReadExt as _, AsyncWriteExt as _, copy, sink},
     runtime::Handle,
     task::JoinSet,
     time::{sleep, timeout},
@@ -32,6 +32,8 @@ use crate::server::{PgAddress, PgConnectError, PgServer, ServerStream, TrustedCe
 
 /// Delay after a failure to accept a connection, such as for lack of file descriptors.
 const ACCEPT_DELAY: Duration = Duration::from_millis(100);
+const CANCEL_RETRY_DELAY: Duration = Duration::from_millis(200);
+const MAX_CANCEL_RETRIES: u32 = 3;
 
 #[derive(Debug)]
 pub(crate) struct Tunnel {
@@ -123,21 +125,40 @@ impl Destination {
         };
         let relay = Relay::new(&self.queries);
         let result = relay.run(client, &mut server).await;
+        let request = relay.cancel_request();
         // A pooler ignores the cancel request of a client that has left, so that comes first.
-        if let Some(request) = relay.cancel_request()
-            && let Err(error) = self.limit(self.cancel(&address, &request)).await
-        {
-            tracing::warn!(%error, "failed to cancel an abandoned query");
+        if let Some(request) = &request {
+            self.cancel(&address, request).await;
         }
         let _ = timeout(self.timeout, relay.terminate(&mut server)).await;
+        if let Some(request) = &request {
+            self.repeat_cancel(&address, request, &mut server).await;
+        }
         result
+    }
+
+    /// Repeats a request a few times while the session is open, because the server ignores one that arrives between two
+    /// statements. A pooler ends the session at once, and closes its own connection to the server.
+    async fn repeat_cancel(&self, address: &PgAddress, request: &[u8], session: &mut ServerStream) {
+        for _ in 0..MAX_CANCEL_RETRIES {
+            if timeout(CANCEL_RETRY_DELAY, copy(session, &mut sink())).await.is_ok() {
+                return;
+            }
+            self.cancel(address, request).await;
+        }
     }
 
     async fn connect(&self, address: &PgAddress) -> Result<ServerStream, PgConnectError> {
         self.server.open_stream(address, &self.trusted).await
     }
 
-    async fn cancel(&self, address: &PgAddress, request: &[u8]) -> Result<(), PgConnectError> {
+    async fn cancel(&self, address: &PgAddress, request: &[u8]) {
+        if let Err(error) = self.limit(self.send_cancel_request(address, request)).await {
+            tracing::warn!(%error, "failed to cancel an abandoned query");
+        }
+    }
+
+    async fn send_cancel_request(&self, address: &PgAddress, request: &[u8]) -> Result<(), PgConnectError> {
         let mut server = self.connect(address).await?;
         server.write_all(request).await?;
         server.flush().await?;
