@@ -6,13 +6,20 @@ use outpost::{App, BoxError, Call, Db, JobQueue, Module};
 use outpost_proto::admin::v1::ChangeJobRequest;
 use outpost_testkit::{Setup, TestCluster};
 use outpost_tests::{cluster::nodes, postgres::Postgres};
-use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _, PgConnection, postgres::PgPoolOptions, raw_sql};
+use sqlx::{
+    AssertSqlSafe, ConnectOptions as _, Connection as _, PgConnection,
+    postgres::{PgPoolCopyExt as _, PgPoolOptions},
+    raw_sql,
+};
 use tokio::{runtime::Runtime, task::spawn_blocking};
 
 use crate::fixture::{probe, session, taken, wait_for_blocked, wait_for_rows};
 
 const LOCK: &str = "SELECT pg_advisory_lock(1)";
 const BLOCKED_QUERY: &str = "SELECT pg_advisory_xact_lock(1)";
+/// A table whose rows wait for [`LOCK`].
+const SLOW_TABLE: &str =
+    "SET ROLE shop; CREATE TABLE effects (id int CHECK (pg_advisory_xact_lock(1)::text IS NOT NULL))";
 /// A server with this setting doesn't notice that a client has gone, like PostgreSQL 13.
 const INATTENTIVE: &str = "client_connection_check_interval = 10min";
 
@@ -45,6 +52,17 @@ impl Queries {
         sqlx::query(AssertSqlSafe(sql)).execute(&mut *transaction).await?;
         Ok(transaction.commit().await?)
     }
+
+    pub async fn import(&self) -> outpost::Result<()> {
+        Ok(import(&self.db).await?)
+    }
+}
+
+/// Copies one row into a table that [`SLOW_TABLE`] has created.
+async fn import(db: &Db) -> sqlx::Result<()> {
+    let mut copy = db.copy_in_raw("COPY effects FROM STDIN").await?;
+    copy.send(&b"1\n"[..]).await?;
+    copy.finish().await.map(drop)
 }
 
 #[derive(Debug, Clone, outpost::Dependencies)]
@@ -73,12 +91,14 @@ async fn cancel(database: &Postgres, author: &Author, call: Call) {
 }
 
 async fn cancel_each_way(database: &Postgres, author: &Author) {
+    database.sql(SLOW_TABLE).await;
     let _lock = session(database, LOCK).await;
     let sql = || BLOCKED_QUERY.to_owned();
     cancel(database, author, QueriesCall::on_db(sql()).untyped()).await;
     cancel(database, author, QueriesCall::on_pool(sql()).untyped()).await;
     cancel(database, author, QueriesCall::on_connection(sql()).untyped()).await;
     cancel(database, author, QueriesCall::in_transaction(sql()).untyped()).await;
+    cancel(database, author, QueriesCall::import().untyped()).await;
 }
 
 #[tokio::test]
@@ -133,6 +153,19 @@ async fn end_of_an_attempt_cancels_its_query_behind_a_pooler_that_sets_our_param
     }
     let _lock = session(&database, LOCK).await;
     cancel(&database, &author, QueriesCall::on_pool(BLOCKED_QUERY.to_owned()).untyped()).await;
+}
+
+/// The server also ignores a request that arrives between two statements.
+#[tokio::test]
+async fn cancel_request_is_repeated_if_the_query_continues() {
+    let database = Postgres::with(INATTENTIVE).await;
+    let (_cluster, author) = start(nodes(1), &database.url(), shop).await;
+    let _lock = session(&database, LOCK).await;
+    let stubborn = "DO $$ BEGIN PERFORM pg_advisory_xact_lock(1); \
+        EXCEPTION WHEN query_canceled THEN PERFORM pg_advisory_xact_lock(1); END $$";
+    cancel(&database, &author, QueriesCall::on_pool(stubborn.to_owned()).untyped()).await;
+    let running = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'DO $$ BEGIN PERFORM%'";
+    wait_for_rows(&database, running, &["0"]).await;
 }
 
 #[tokio::test]
@@ -204,9 +237,33 @@ async fn end_of_a_cron_run_cancels_its_query_on_the_pool_of_the_application() {
     let pool = PgPoolOptions::new().connect_lazy(&database.url()).unwrap();
     let app = move || shop().pool(pool.clone()).add(Module::worker("reports", report));
     let cluster = nodes(1).set("store.url", &database.url()).set("delivery.max_attempts", "1").start(app).await;
-    wait_for_rows(&database, "SELECT count(*) FROM outpost_jobs", &["1"]).await;
-    let retry = ChangeJobRequest { id: "cron:reports:report".to_owned(), ..ChangeJobRequest::default() };
-    cluster.any_admin().change_job(retry).await.unwrap();
+    run_cron_job(&database, &cluster, "cron:reports:report").await;
     wait_for_blocked(&database, 1).await;
     wait_for_blocked(&database, 0).await;
+}
+
+#[tokio::test]
+async fn end_of_a_cron_run_cancels_its_copy() {
+    async fn imports(context: outpost::Context, db: Db) -> Result<(), BoxError> {
+        let work = move || {
+            let db = db.clone();
+            async move { Ok(import(&db).await?) }
+        };
+        context.cron("import", outpost::Cron::new("@yearly", "UTC")?, work).timeout(Duration::from_secs(2));
+        Ok(())
+    }
+    let database = Postgres::database().await;
+    database.sql(SLOW_TABLE).await;
+    let _lock = session(&database, LOCK).await;
+    let app = || shop().add(Module::worker("imports", imports));
+    let cluster = nodes(1).set("store.url", &database.url()).set("delivery.max_attempts", "1").start(app).await;
+    run_cron_job(&database, &cluster, "cron:imports:import").await;
+    wait_for_blocked(&database, 1).await;
+    wait_for_blocked(&database, 0).await;
+}
+
+async fn run_cron_job(database: &Postgres, cluster: &TestCluster, id: &str) {
+    wait_for_rows(database, "SELECT count(*) FROM outpost_jobs", &["1"]).await;
+    let retry = ChangeJobRequest { id: id.to_owned(), ..ChangeJobRequest::default() };
+    cluster.any_admin().change_job(retry).await.unwrap();
 }

@@ -8,7 +8,8 @@
 
 use std::time::Duration;
 
-use outpost_migrate::text::{literal, run, server_error};
+use outpost_call::context::interruptions;
+use outpost_migrate::text::{describe, literal, run, server_error};
 use sqlx::{
     ConnectOptions as _, Connection as _, PgConnection, PgPool, Postgres, Row as _, pool::PoolConnection,
     postgres::PgConnectOptions,
@@ -19,8 +20,8 @@ use crate::session_tag::{SessionTag, Signal};
 
 /// How long a query can continue after its future has been dropped. It may commit in that time.
 const ABANDONED_QUERY_TIMEOUT: Duration = Duration::from_millis(50);
-/// How long the pool waits for a dropped transaction, which needs a round trip to roll back.
-const ABANDONED_TRANSACTION_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the pool waits for a round trip, such as the rollback of a dropped transaction.
+const ROUND_TRIP_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a connection has to get its name back.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,14 +55,33 @@ pub(crate) async fn is_watched(options: PgConnectOptions) -> bool {
         let rows = run(&mut connection, IS_WATCHED).await?;
         connection.close().await.map(|()| !rows.is_empty())
     };
-    // If the server is in trouble, the pool's health check reports that.
-    matches!(timeout(PROBE_TIMEOUT, probe).await, Ok(Ok(true)))
+    let error = match timeout(PROBE_TIMEOUT, probe).await {
+        Ok(Ok(is_watched)) => return is_watched,
+        Ok(Err(error)) => describe(&error),
+        Err(_) => "the server does not respond".to_owned(),
+    };
+    tracing::warn!(error, "failed to check whether the server cancels abandoned queries, so the pool uses the tunnel");
+    false
+}
+
+/// Returns `false` if a connection that has returned to our own pool must be closed, to cancel its statement.
+pub(crate) async fn is_reusable(connection: &mut PgConnection) -> sqlx::Result<bool> {
+    if !finish_query(connection).await? {
+        return Ok(false);
+    }
+    if !interruptions::is_recent() {
+        return Ok(true);
+    }
+    // sqlx 0.9 doesn't count a `COPY` as pending, so only a round trip can reveal one. If it ends in time, sqlx takes its
+    // response for that of our query, and would be one response behind from then on.
+    let rows = timeout(ROUND_TRIP_TIMEOUT, run(connection, "SELECT")).await.ok().transpose()?;
+    Ok(rows.is_some_and(|rows| !rows.is_empty()))
 }
 
 /// Waits for the query of a connection that has been released. Returns `false` if that has to be cancelled.
-pub(crate) async fn finish_query(connection: &mut PgConnection) -> sqlx::Result<bool> {
+async fn finish_query(connection: &mut PgConnection) -> sqlx::Result<bool> {
     // sqlx queues a rollback without sending it.
-    let limit = if connection.should_flush() { ABANDONED_TRANSACTION_TIMEOUT } else { ABANDONED_QUERY_TIMEOUT };
+    let limit = if connection.should_flush() { ROUND_TRIP_TIMEOUT } else { ABANDONED_QUERY_TIMEOUT };
     // Unlike a ping, this costs no round trip if nothing is pending.
     Ok(timeout(limit, connection.flush()).await.ok().transpose()?.is_some())
 }

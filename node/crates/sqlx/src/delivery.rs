@@ -26,6 +26,7 @@ const OBSOLETE: &str = "OP002";
 const DEFAULT_WAIT: Duration = Duration::from_secs(15);
 
 pub(crate) struct DeliveryTx {
+    /// The `Tx`, along with its cleanup in case the attempt is dropped.
     tx: AttemptTx,
     delivery: DeliveryId,
 }

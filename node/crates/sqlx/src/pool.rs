@@ -20,7 +20,7 @@ use sqlx::{
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    cancellation::{finish_query, is_watched, watch_client},
+    cancellation::{is_reusable, is_watched, watch_client},
     error::DatabaseError,
     permits::DeliveryPermits,
 };
@@ -150,7 +150,7 @@ impl PoolTarget {
             .after_connect(|connection, _| Box::pin(watch_client(connection)))
             .after_release(move |connection, metadata| {
                 let is_stale = state.is_stale(&metadata);
-                Box::pin(async move { Ok(!is_stale && finish_query(connection).await?) })
+                Box::pin(async move { Ok(!is_stale && is_reusable(connection).await?) })
             })
             .connect_lazy_with(options);
         Ok(pool)
