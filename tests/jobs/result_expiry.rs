@@ -3,7 +3,7 @@
 use outpost::{Handle as _, Module, Queue};
 use outpost_testkit::until;
 use outpost_tests::{
-    durations::{DAY, SECOND},
+    durations::{DAY, MINUTE, SECOND},
     engine::Engine,
     errors::outage,
     on_both_engines,
@@ -11,7 +11,12 @@ use outpost_tests::{
 
 use crate::fixture::{Office, Program, ProviderCall, ProviderMailArgs, SenderHandle, task};
 
-on_both_engines!(results_outlast_a_dead_job, results_outlast_a_dead_one_way_call, results_outlast_a_long_backoff);
+on_both_engines!(
+    results_outlast_a_dead_job,
+    results_outlast_a_dead_one_way_call,
+    results_outlast_a_long_backoff,
+    results_outlast_a_dead_reminder
+);
 
 async fn results_outlast_a_dead_job(engine: Engine) {
     check(engine, |it| it.queue(Queue::of::<ProviderMailArgs>().concurrency(1).unordered().max_attempts(1))).await;
@@ -24,6 +29,15 @@ async fn results_outlast_a_dead_one_way_call(engine: Engine) {
 async fn results_outlast_a_long_backoff(engine: Engine) {
     check(engine, |it| it.queue(Queue::of::<ProviderMailArgs>().concurrency(1).unordered().backoff(7 * DAY, 7 * DAY)))
         .await;
+}
+
+async fn results_outlast_a_dead_reminder(engine: Engine) {
+    let office = Office::start(engine.nodes(1).set("delivery.max_attempts", "1"), Program::PLAIN).await;
+    office.rig.fail("failing", 1, outage());
+    office.cluster.handle::<SenderHandle>("n1").remind("ada", task("failing")).await.unwrap();
+    office.cluster.advance(MINUTE).await;
+    office.cluster.wait_idle().await;
+    check_after_failure(office, engine).await;
 }
 
 /// Restarts the node, because a running one distrusts a jump of its clock, and waits for `condition` to match no result.
@@ -39,15 +53,19 @@ async fn expire(office: &mut Office, engine: &Engine, condition: &str) {
 }
 
 async fn check(engine: Engine, provider: fn(Module) -> Module) {
-    let mut office = Office::start(engine.nodes(1), Program::with_provider(provider)).await;
+    let office = Office::start(engine.nodes(1), Program::with_provider(provider)).await;
+    office.rig.fail("failing", 1, outage());
+    office.send("ada", [ProviderCall::mail(task("failing"))]).await;
+    check_after_failure(office, engine).await;
+}
+
+async fn check_after_failure(mut office: Office, engine: Engine) {
     let calls = office.rig.prepare([ProviderCall::charge(task("effect"))]);
     let call_with_key = async |office: &Office| {
         let senders = office.cluster.handle::<SenderHandle>("n1").with_idempotency_key("order-1");
         assert_eq!(senders.send("bob", calls).await.unwrap(), None);
         office.cluster.wait_idle().await;
     };
-    office.rig.fail("failing", 1, outage());
-    office.send("ada", [ProviderCall::mail(task("failing"))]).await;
     call_with_key(&office).await;
 
     // Two results that have nothing to do with the attempt, from three hours before and after it.
@@ -60,6 +78,6 @@ async fn check(engine: Engine, provider: fn(Module) -> Module) {
     call_with_key(&office).await;
     assert_eq!(office.rig.count("effect"), 1);
 
-    engine.sql("DELETE FROM outpost_jobs; DELETE FROM outpost_outbox").await;
+    engine.sql("DELETE FROM outpost_jobs; DELETE FROM outpost_outbox; DELETE FROM outpost_entities").await;
     expire(&mut office, &engine, "module <> ''").await;
 }

@@ -5,6 +5,7 @@
 //! delivery may ask for.
 
 mod holds;
+mod reminders;
 
 use std::{ops::Range, time::Duration};
 

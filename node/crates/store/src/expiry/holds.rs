@@ -9,6 +9,7 @@ use std::{ops::Range, time::Duration};
 use outpost_proto::{delivery::Attempts, id::Timestamp};
 use prost::Message as _;
 
+use super::reminders;
 use crate::{database::StoreDatabase, engine::StoreError};
 
 /// Maximum number of deliveries to read. If there are more, the period of the last one has no end.
@@ -38,9 +39,24 @@ pub(super) async fn read(database: &StoreDatabase, now: Timestamp) -> Result<Vec
         if periods.len() + 1 == MAX_DELIVERIES {
             end = Timestamp::MAX;
         }
-        periods.push(stored_at.saturating_sub(CLOCK_MARGIN)..end.saturating_add(CLOCK_MARGIN));
+        periods.push(with_margin(stored_at, end));
     }
+    // Reminders are not read in the order of their age, so those past the limit could be from any time.
+    let Some(reminders) = reminders::read(database, MAX_DELIVERIES).await? else {
+        return Ok(vec![with_margin(Timestamp::MIN, Timestamp::MAX)]);
+    };
+    for (due_at, attempts) in reminders {
+        // Otherwise, a periodic reminder has moved on to a firing with another key.
+        if due_at <= now {
+            periods.push(with_margin(due_at, end_of_attempts(&attempts, now)));
+        }
+    }
+    periods.sort_by_key(|period| period.start);
     Ok(periods)
+}
+
+fn with_margin(start: Timestamp, end: Timestamp) -> Range<Timestamp> {
+    start.saturating_sub(CLOCK_MARGIN)..end.saturating_add(CLOCK_MARGIN)
 }
 
 /// Returns the time at which the last attempt failed, or [`Timestamp::MAX`] if another one may have started since.

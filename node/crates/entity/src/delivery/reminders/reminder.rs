@@ -212,7 +212,8 @@ impl SavedReminder {
 
 /// Returns the earliest time at which one of `reminders` needs to be loaded into the schedule.
 ///
-/// Failing reminders must be loaded immediately, so that they show up in status reports.
+/// Failing reminders must be loaded immediately, so that they show up in status reports. The store also finds them
+/// by that time, to keep their idempotency results.
 pub(crate) fn earliest_needed(reminders: &[SavedReminder]) -> Option<Timestamp> {
     reminders.iter().map(|reminder| if reminder.is_failing() { Timestamp::MIN } else { reminder.due() }).min()
 }
