@@ -55,7 +55,7 @@
 //!
 //! #[outpost::service]
 //! impl Barista {
-//!     /// Takes effect exactly once, even if a node crashes.
+//!     /// Its changes in `tx` take effect exactly once, even if a node crashes.
 //!     pub async fn brew(&self, tx: &mut Tx, order: i64) -> outpost::Result<()> {
 //!         let update = sqlx::query("UPDATE orders SET served_by = 'Ada' WHERE id = $1");
 //!         update.bind(order).execute(&mut **tx).await?;

@@ -16,16 +16,17 @@
 //!
 //! An attempt is a gRPC call, even on one node, whose header `DELIVERY_ID` names the job and its claim. If the method takes
 //! a `Tx`, its commit records a *pending end* in the job's row (`PendingEnd::Applied`), after which no other attempt can
-//! commit. The response says so with the header `DELIVERY_ENDED`, which becomes `CallResult::Applied`, and `save` then
-//! stores `succeeded`. After a crash, the sweeper does that.
+//! commit. The response has the header `DELIVERY_ENDED`, which becomes `CallResult::Applied`, and `save` then stores
+//! `succeeded`. An attempt that has lost its claim rolls back and sends that header too, so the update only applies if the
+//! row has the same claim and the pending end. Once a crashed node's lease has run out, the sweeper stores the end instead.
 //!
 //! Every decision about a job is made in this crate. To follow one down to the database, continue in this order:
 //!
 //! 1. `outpost-sqlx` has the transactions at both ends. `tx` and `commit` store the messages of a `Tx`. `method` and
 //!    `delivery` begin the `Tx` of a method, and add the pending end to its commit.
 //! 2. `outpost-store` has the ID of an attempt in `delivery`, the row and its statements in `jobs`, and the functions
-//!    `outpost_send` and `outpost_end_job` in `migrations/001-postgres.sql`. A pending end is the column `mark` there, and
-//!    a sequence is `stream`.
+//!    `outpost_send` and `outpost_end_job` in `src/migrations/001-postgres.sql`. A pending end is the column `mark` there,
+//!    which is 2 for `Applied`, and a sequence is `stream`.
 //!
 //! A job is a row in the store that belongs to no node. Notices are broadcasts, and only hints: whoever receives one
 //! reads the store. The events and one-way calls of a SQL transaction are jobs too. Those of an entity wait in its shard's

@@ -52,7 +52,8 @@ pub struct AttemptResponse {
 
 /// The result of an attempt that ends its call.
 pub enum CallResult {
-    /// The receiver ended the call in its own commit. The outcome is given if that commit stored it as the reply.
+    /// The receiver ended the call in its own commit, or found this attempt obsolete. The outcome is given if that commit
+    /// stored it as the reply.
     Applied(Option<Outcome<Bytes>>),
     /// The attempt determined the outcome, regardless of any earlier attempts.
     Ended(Outcome<Bytes>),

@@ -234,9 +234,9 @@ pub(crate) async fn save(runner: &JobRunner, queue: &QueueState, update: JobUpda
     let linger =
         if update.pending_end == PendingEnd::Applied && !holds_up_others { APPLIED_LINGER } else { Duration::ZERO };
     let update = Arc::new(update);
-    let is_applied = loop {
+    let is_stored = loop {
         match runner.store.update_job(Arc::clone(&update), linger).await {
-            Ok(is_applied) => break is_applied,
+            Ok(is_stored) => break is_stored,
             // The node's health probe reports store failures.
             Err(_) => sleep(STORE_RETRY_DELAY).await,
         }
@@ -261,8 +261,8 @@ pub(crate) async fn save(runner: &JobRunner, queue: &QueueState, update: JobUpda
     runner.count_now.notify_one();
     // A cron job never finishes, but has had a successful run if it starts over without an error.
     let is_delivered = update.state.is_finished() || (queue.is_cron() && update.history == Attempts::default());
-    queue.stats.lock().delivered += u64::from(is_applied && is_delivered);
-    is_applied
+    queue.stats.lock().delivered += u64::from(is_stored && is_delivered);
+    is_stored
 }
 
 /// Counts and logs an attempt that was cut short by something other than its method, its timeout or a cancellation.

@@ -111,6 +111,7 @@ fn is_abandoned(runner: &JobRunner, claimed: &ClaimedJob) -> bool {
     }
     let Ok(node) = NodeId::parse(&claimed.node) else { return true };
     let holder = Incarnation { node, generation: claimed.generation };
+    // A process is silent once its lease has run out.
     if runner.process.silent.borrow().contains(&holder) || probes::is_broken(SafetyRule::JobClaimIsRespected) {
         return true;
     }

@@ -187,8 +187,8 @@ impl<'a> Transition<'a> {
         self.update
     }
 
-    /// Releases a job whose attempt has ended without storing a result. `may_have_crashed` is set if the attempt could
-    /// have been the reason why its node has gone.
+    /// Releases a job whose attempt has ended without storing a result, or ends it if it has a pending end.
+    /// `may_have_crashed` is set if the attempt could have been the reason why its node has gone.
     pub(crate) fn interrupt(mut self, cause: &str, may_have_crashed: bool) -> JobUpdate {
         let history = &mut self.update.history;
         if retries::is_crash_suspect(history) {

@@ -125,7 +125,7 @@ impl NewJob {
     }
 }
 
-/// A decision about an unfinished job that was made by somebody other than its attempt. The first one stands.
+/// How an unfinished job is going to end, as recorded by a cancellation or by its method's commit. The first one stands.
 ///
 /// The discriminants are stored in the `mark` column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
