@@ -44,6 +44,7 @@ const REQUIRED: &[&str] = &[
     "due_ms, reminders FROM outpost_entities",
     "INSERT INTO outpost_answers",
     "DELETE FROM outpost_answers",
+    "due_ms <= 0 ORDER BY due_ms",
     "UPDATE outpost_outbox SET attempts = _row",
     "DELETE FROM outpost_outbox",
     "WITH chunk",

@@ -5,9 +5,8 @@ use prost::Message;
 
 use crate::{database::StoreDatabase, engine::StoreError};
 
-/// An entity with a failing reminder is always due.
-const READ: &str = "SELECT reminders FROM outpost_entities \
-     WHERE module IN (SELECT module FROM outpost_fence) AND due_ms = 0 LIMIT $1";
+/// An entity with a failing reminder is due at time 0. The order makes the planner use the index on that column.
+const READ: &str = "SELECT reminders FROM outpost_entities WHERE module = $1 AND due_ms <= 0 ORDER BY due_ms LIMIT $2";
 
 /// The part of `SavedReminders` in `outpost-entity` that the expiry needs. Its tags never change.
 #[derive(Message)]
@@ -29,9 +28,13 @@ pub(super) async fn read(
     database: &StoreDatabase,
     limit: usize,
 ) -> Result<Option<Vec<(Timestamp, Attempts)>>, StoreError> {
-    let rows = database.query(READ, vec![(limit as i64).into()]).await?;
-    if rows.len() == limit {
-        return Ok(None);
+    let mut rows = Vec::new();
+    for module in database.modules_with_fences().await? {
+        let room = (limit - rows.len()) as i64;
+        rows.extend(database.query(READ, vec![module.as_str().into(), room.into()]).await?);
+        if rows.len() == limit {
+            return Ok(None);
+        }
     }
     let mut failing = Vec::new();
     for mut row in rows {
