@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use outpost_testkit::until;
 use outpost_tests::{
     postgres::Postgres,
-    processes::{Fleet, START, ready_nodes},
+    processes::{Fleet, START},
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -87,8 +87,7 @@ async fn disturb(fleet: &mut Fleet, database: &Postgres, done: &AtomicI64, round
     sleep(Duration::from_secs(5)).await;
     fleet.thaw(paused);
     step().await;
-    // On a slow machine, the backlog keeps the modules impaired.
-    fleet.until(target, "3 ready nodes", START, |view| ready_nodes(view).len() == 3).await;
+    fleet.settled(target, 3, START).await;
     until("the move to start", async || fleet.start_move(target, "relay", target).await.map_err(|it| it.to_string()))
         .await;
 }

@@ -153,11 +153,6 @@ pub(crate) async fn enqueue_many(count: i64) {
         drop(lock);
     };
     tokio::join!(tx.commit(), count_locks).0.unwrap();
-    // Waiting in steps requires progress, but no particular speed.
-    for step in (0..count).step_by(5000) {
-        let reached = format!("SELECT count(*) > {step} FROM outpost_jobs WHERE state = 'ready'");
-        wait_for_rows(&shop.database, &reached, &["t"]).await;
-    }
     let ready = "SELECT count(*) FROM outpost_jobs WHERE state = 'ready'";
     wait_for_rows(&shop.database, ready, &[&count.to_string()]).await;
 }
