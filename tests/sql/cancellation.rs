@@ -1,17 +1,21 @@
 //! Tests that the end of an attempt cancels its queries, whichever way it got a connection.
 
-use std::time::Duration;
+use std::{fs, time::Duration};
 
 use outpost::{App, BoxError, Call, Db, JobQueue, Module};
 use outpost_proto::admin::v1::ChangeJobRequest;
 use outpost_testkit::{Setup, TestCluster};
-use outpost_tests::{cluster::nodes, postgres::Postgres};
+use outpost_tests::{authority::Authority, cluster::nodes, postgres::Postgres};
 use sqlx::{
-    AssertSqlSafe, ConnectOptions as _, Connection as _, PgConnection,
-    postgres::{PgPoolCopyExt as _, PgPoolOptions},
+    AssertSqlSafe, ConnectOptions as _, Connection as _, PgConnection, Row as _,
+    postgres::{PgConnectOptions, PgPoolCopyExt as _, PgPoolOptions},
     raw_sql,
 };
-use tokio::{runtime::Runtime, task::spawn_blocking};
+use tokio::{
+    runtime::Runtime,
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
 
 use crate::fixture::{probe, session, taken, wait_for_blocked, wait_for_rows};
 
@@ -53,15 +57,17 @@ impl Queries {
         Ok(transaction.commit().await?)
     }
 
-    pub async fn import(&self) -> outpost::Result<()> {
-        Ok(import(&self.db).await?)
+    pub async fn import(&self, rows: usize) -> outpost::Result<()> {
+        Ok(import(&self.db, rows).await?)
     }
 }
 
-/// Copies one row into a table that [`SLOW_TABLE`] has created.
-async fn import(db: &Db) -> sqlx::Result<()> {
+/// Copies rows of two bytes into a table that [`SLOW_TABLE`] has created.
+async fn import(db: &Db, rows: usize) -> sqlx::Result<()> {
     let mut copy = db.copy_in_raw("COPY effects FROM STDIN").await?;
-    copy.send(&b"1\n"[..]).await?;
+    for chunk in b"1\n".repeat(rows).chunks(1 << 16) {
+        copy.send(chunk).await?;
+    }
     copy.finish().await.map(drop)
 }
 
@@ -98,7 +104,10 @@ async fn cancel_each_way(database: &Postgres, author: &Author) {
     cancel(database, author, QueriesCall::on_pool(sql()).untyped()).await;
     cancel(database, author, QueriesCall::on_connection(sql()).untyped()).await;
     cancel(database, author, QueriesCall::in_transaction(sql()).untyped()).await;
-    cancel(database, author, QueriesCall::import().untyped()).await;
+    // The data reaches the server, waits in the sockets, or doesn't even fit into those.
+    for rows in [1, 500_000, 20_000_000] {
+        cancel(database, author, QueriesCall::import(rows).untyped()).await;
+    }
 }
 
 #[tokio::test]
@@ -153,6 +162,93 @@ async fn end_of_an_attempt_cancels_its_query_behind_a_pooler_that_sets_our_param
     }
     let _lock = session(&database, LOCK).await;
     cancel(&database, &author, QueriesCall::on_pool(BLOCKED_QUERY.to_owned()).untyped()).await;
+}
+
+#[tokio::test]
+async fn copy_that_the_application_drops_is_cancelled() {
+    let database = Postgres::database().await;
+    database.sql(SLOW_TABLE).await;
+    let (_cluster, author) = start(nodes(1), &database.url(), shop).await;
+    let _lock = session(&database, LOCK).await;
+    drop_when_blocked(&database, import(&author.db, 1)).await;
+    wait_for_blocked(&database, 0).await;
+
+    // The server doesn't announce this one before it has output.
+    let export = "/* export */ copy (INSERT INTO effects VALUES (1) RETURNING id) TO STDOUT";
+    drop_when_blocked(&database, author.db.copy_out_raw(export)).await;
+    wait_for_blocked(&database, 0).await;
+}
+
+async fn drop_when_blocked(database: &Postgres, statement: impl Future) {
+    tokio::select! {
+        _ = statement => panic!("the statement should wait for the lock"),
+        () = wait_for_blocked(database, 1) => {}
+    }
+}
+
+#[tokio::test]
+async fn next_query_does_not_get_the_response_of_a_dropped_copy() {
+    let database = Postgres::database().await;
+    database.sql(SLOW_TABLE).await;
+    let (_cluster, author) = start(nodes(1).set("sql.max_connections", "2"), &database.url(), shop).await;
+    let _other = author.db.acquire().await.unwrap();
+    let mut connection = author.db.acquire().await.unwrap();
+    let lock = session(&database, LOCK).await;
+    let mut copy = connection.copy_in_raw("COPY effects FROM STDIN").await.unwrap();
+    copy.send(&b"1\n"[..]).await.unwrap();
+    drop_when_blocked(&database, copy.finish()).await;
+    lock.close().await.unwrap();
+    wait_for_rows(&database, "SELECT id FROM effects", &["1"]).await;
+    drop(connection);
+    assert_eq!(raw_sql("SELECT id FROM effects").fetch_all(&author.db).await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn connection_is_kept_after_a_complete_copy() {
+    let database = Postgres::database().await;
+    database.sql(SLOW_TABLE).await;
+    let (_cluster, author) = start(nodes(1).set("sql.max_connections", "2"), &database.url(), shop).await;
+    let _other = author.db.acquire().await.unwrap();
+    let pid = async || sqlx::query_scalar::<_, i32>("SELECT pg_backend_pid()").fetch_one(&author.db).await.unwrap();
+    let before = pid().await;
+    import(&author.db, 10_000).await.unwrap();
+    assert_eq!(pid().await, before);
+}
+
+/// PgBouncer ignores the cancel request of a client that is waiting for a server.
+#[tokio::test]
+async fn statement_that_waits_in_a_full_pooler_is_not_run_later() {
+    let database = Postgres::start().await;
+    database.sql("SET ROLE shop; CREATE TABLE effects (size int)").await;
+    let authority = Authority::new();
+    let files = authority.server_files();
+    database.write("bouncer.crt", &fs::read(files.certificate).unwrap());
+    database.write("bouncer.key", &fs::read(files.key).unwrap());
+    let settings = format!(
+        "default_pool_size = 30\nclient_tls_sslmode = allow\nclient_tls_cert_file = data/bouncer.crt\n\
+         client_tls_key_file = data/bouncer.key\n[databases]\n\
+         small = host=127.0.0.1 port={} user=shop dbname=shop pool_size=1 pool_mode=transaction",
+        database.port
+    );
+    let (_bouncer, port) = database.bouncer_with(&settings).await;
+    let (_cluster, author) = start(nodes(1), &format!("{}?sslmode=require", database.url_at(port)), shop).await;
+    let options = PgConnectOptions::clone(&author.db.connect_options()).database("small");
+    let insert = |size| raw_sql(AssertSqlSafe(format!("INSERT INTO effects VALUES ({size}){}", " ".repeat(size))));
+    let mut other = options.connect().await.unwrap();
+    insert(50_000).execute(&mut other).await.unwrap();
+
+    for size in [0, 2_000, 4_050, 5_000, 100_000] {
+        let mut waiting = options.connect().await.unwrap();
+        let transaction = other.begin().await.unwrap();
+        timeout(Duration::from_millis(200), insert(size).execute(&mut waiting)).await.unwrap_err();
+        waiting.close().await.unwrap();
+        // The pool gives a query this long to commit.
+        sleep(Duration::from_millis(100)).await;
+        transaction.commit().await.unwrap();
+    }
+    // The pooler serves its clients in order, and the lock waits for their sessions.
+    let effects = raw_sql("BEGIN; LOCK effects; SELECT size FROM effects; COMMIT").fetch_all(&mut other).await.unwrap();
+    assert_eq!(Vec::from_iter(effects.iter().map(|row| row.get::<i32, _>(0))), [50_000]);
 }
 
 /// The server also ignores a request that arrives between two statements.
@@ -247,7 +343,7 @@ async fn end_of_a_cron_run_cancels_its_copy() {
     async fn imports(context: outpost::Context, db: Db) -> Result<(), BoxError> {
         let work = move || {
             let db = db.clone();
-            async move { Ok(import(&db).await?) }
+            async move { Ok(import(&db, 1).await?) }
         };
         context.cron("import", outpost::Cron::new("@yearly", "UTC")?, work).timeout(Duration::from_secs(2));
         Ok(())

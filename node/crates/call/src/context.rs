@@ -17,7 +17,6 @@ pub mod error_marks;
 pub mod fingerprint;
 pub mod headers;
 pub mod idempotency;
-pub mod interruptions;
 pub mod marks;
 pub mod message;
 pub mod open_transactions;

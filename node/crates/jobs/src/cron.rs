@@ -6,9 +6,7 @@
 use std::{error::Error as _, future::poll_fn, panic::AssertUnwindSafe, sync::Arc, task::Poll, time::Duration};
 
 use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
-use outpost_call::context::{
-    CallContext, error_marks::is_committed, interruptions::InterruptionGuard, panics::panic_text,
-};
+use outpost_call::context::{CallContext, error_marks::is_committed, panics::panic_text};
 use outpost_core::{BoxError, machine::ClusterClock};
 use outpost_module::{
     Context, RestartPolicy,
@@ -169,13 +167,9 @@ impl CronExecutor {
             }
             run.poll_unpin(cx).map(Some)
         });
-        let guard = InterruptionGuard::new();
         loop {
             match timeout(LEASE_CHECK_INTERVAL, &mut leased).await {
-                Ok(Some(Ok(result))) => {
-                    guard.finish();
-                    return Ok(result.or_else(classify_error)?);
-                }
+                Ok(Some(Ok(result))) => return Ok(result.or_else(classify_error)?),
                 Ok(Some(Err(panic))) => {
                     return Err(DeliveryError::Failed(format!("job panicked: {}", panic_text(&*panic))).into());
                 }

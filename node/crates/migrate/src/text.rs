@@ -20,8 +20,8 @@ pub async fn connect(options: &PgConnectOptions) -> Result<PgConnection, sqlx::E
 
 /// Returns the URL of a database, without its credentials.
 pub fn location(options: &PgConnectOptions) -> String {
-    // An abstract socket is a tunnel to the host.
-    let socket = options.get_socket().filter(|socket| socket.is_absolute());
+    // The node's own socket leads to the host.
+    let socket = options.get_socket().filter(|socket| !socket.to_string_lossy().contains("outpost-tunnel-"));
     let host = socket.map_or(options.get_host().to_owned(), |socket| socket.display().to_string());
     format!("postgres://{host}:{}/{}", options.get_port(), options.get_database().unwrap_or(options.get_username()))
 }

@@ -6,9 +6,11 @@
 //!
 //! - sqlx has no channel binding, and trusts the system's roots in addition to `sslrootcert`.
 //! - sqlx 0.9 cannot cancel a query. The tunnel does so when a connection is closed in the middle of one.
+//! - sqlx 0.9 loses track of a `COPY` that is dropped. The tunnel knows when the pool has to check for that.
 
 mod exchange;
 mod relay;
+mod reservation;
 
 use std::{
     fs, io,
@@ -25,9 +27,10 @@ use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
 };
-use tokio_util::task::{AbortOnDropHandle, TaskTracker};
+use tokio_util::task::AbortOnDropHandle;
 
-use self::relay::{BUFFER_SIZE, Relay};
+pub use self::exchange::COPY_CHECK;
+use self::relay::{BUFFER_SIZE, Relay, Traffic};
 use crate::server::{PgAddress, PgConnectError, PgServer, ServerStream, TrustedCertificate};
 
 /// Delay after a failure to accept a connection, such as for lack of file descriptors.
@@ -50,8 +53,7 @@ struct Destination {
     address: Mutex<PgAddress>,
     trusted: TrustedCertificate,
     timeout: Duration,
-    /// Counts the queries that have neither ended nor been cancelled.
-    queries: TaskTracker,
+    traffic: Traffic,
 }
 
 impl Tunnel {
@@ -68,8 +70,8 @@ impl Tunnel {
         };
         let listener = UnixListener::bind(dir.join(format!(".s.PGSQL.{port}")))?;
         let trusted = TrustedCertificate::default();
-        let queries = TaskTracker::new();
-        let destination = Arc::new(Destination { server, address: Mutex::new(address), trusted, timeout, queries });
+        let traffic = Traffic::default();
+        let destination = Arc::new(Destination { server, address: Mutex::new(address), trusted, timeout, traffic });
         let task = Handle::current().spawn(Arc::clone(&destination).serve(listener));
         Ok(Self { dir, port, destination, _task: AbortOnDropHandle::new(task) })
     }
@@ -80,10 +82,15 @@ impl Tunnel {
         (&self.dir, self.port)
     }
 
+    /// Returns `true` if some connection has begun a `COPY` since its last [`COPY_CHECK`].
+    pub(crate) fn needs_copy_check(&self) -> bool {
+        !self.destination.traffic.copies.is_empty()
+    }
+
     /// Waits until no query is running.
     pub(crate) async fn until_idle(&self) {
-        self.destination.queries.close();
-        self.destination.queries.wait().await;
+        self.destination.traffic.queries.close();
+        self.destination.traffic.queries.wait().await;
     }
 }
 
@@ -123,7 +130,7 @@ impl Destination {
                 return client.write_all(&error_response(&error)).await;
             }
         };
-        let relay = Relay::new(&self.queries);
+        let relay = Relay::new(&self.traffic);
         let result = relay.run(client, &mut server).await;
         let request = relay.cancel_request();
         // A pooler ignores the cancel request of a client that has left, so that comes first.

@@ -1,15 +1,14 @@
 //! Cancels a query on the pool whose future has been dropped, so that a job which has timed out doesn't commit it later.
 //!
-//! Our own pool closes the connection. A server that watches its clients then cancels the query by itself. For any other
-//! server, and for a pooler, the connection passes through the store's tunnel, which sends a cancel request.
+//! Our own pool closes the connection, which passes through the store's tunnel. That then sends a cancel request.
 //!
 //! sqlx has no way to add a hook to the application's own pool. There, `Db` tags the session before each query of a call
 //! that has a deadline, which costs a round trip.
 
 use std::time::Duration;
 
-use outpost_call::context::interruptions;
-use outpost_migrate::text::{describe, literal, run, server_error};
+use outpost_migrate::text::{literal, run, server_error};
+use outpost_postgres::COPY_CHECK;
 use sqlx::{
     ConnectOptions as _, Connection as _, PgConnection, PgPool, Postgres, Row as _, pool::PoolConnection,
     postgres::PgConnectOptions,
@@ -24,19 +23,11 @@ const ABANDONED_QUERY_TIMEOUT: Duration = Duration::from_millis(50);
 const ROUND_TRIP_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a connection has to get its name back.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(2);
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Makes the server notice a closed connection during a query, and cancel that.
+/// Makes the server cancel a query by itself if this process is killed.
 const WATCH_CLIENT: &str = "SELECT set_config('client_connection_check_interval', '50ms', false) \
     WHERE current_setting('client_connection_check_interval', true)::interval NOT BETWEEN '1ms' AND '50ms'";
-/// Returns a row if [`WATCH_CLIENT`] has worked, and the session is ours alone.
-///
-/// A pooler applies its client's name with `SET`, so that isn't the one that the session has begun with. If a session has
-/// begun with a longer interval, its first check is still that far away.
-const IS_WATCHED: &str = "SELECT FROM pg_settings WHERE name = 'application_name' AND reset_val = 'outpost probe' AND ( \
-        SELECT setting::int BETWEEN 1 AND 50 AND reset_val::int <= 50 FROM pg_settings \
-        WHERE name = 'client_connection_check_interval' \
-    )";
 
 /// Prepares a new connection of our own pool.
 pub(crate) async fn watch_client(connection: &mut PgConnection) -> sqlx::Result<()> {
@@ -47,39 +38,25 @@ pub(crate) async fn watch_client(connection: &mut PgConnection) -> sqlx::Result<
     }
 }
 
-/// Returns `true` if the server is known to cancel the query of a connection that our own pool closes.
-pub(crate) async fn is_watched(options: PgConnectOptions) -> bool {
-    let probe = async {
-        let mut connection = options.application_name("outpost probe").connect().await?;
-        watch_client(&mut connection).await?;
-        let rows = run(&mut connection, IS_WATCHED).await?;
-        connection.close().await.map(|()| !rows.is_empty())
-    };
-    let error = match timeout(PROBE_TIMEOUT, probe).await {
-        Ok(Ok(is_watched)) => return is_watched,
-        Ok(Err(error)) => describe(&error),
-        Err(_) => "the server does not respond".to_owned(),
-    };
-    tracing::warn!(error, "failed to check whether the server cancels abandoned queries, so the pool uses the tunnel");
-    false
+/// Returns `false` if a connection has dropped a `COPY`, which sqlx 0.9 doesn't count as pending.
+///
+/// If that is still running, the tunnel cancels it and closes the connection. If it has ended, sqlx takes its response for
+/// that of our query, and would be one response behind from then on.
+pub(crate) async fn check_copy(connection: &mut PgConnection) -> bool {
+    let Ok(Ok(rows)) = timeout(ROUND_TRIP_TIMEOUT, run(connection, COPY_CHECK)).await else { return false };
+    rows.first().is_some_and(|row| row.try_get("outpost_copy_check").unwrap_or(false))
 }
 
-/// Returns `false` if a connection that has returned to our own pool must be closed, to cancel its statement.
-pub(crate) async fn is_reusable(connection: &mut PgConnection) -> sqlx::Result<bool> {
-    if !finish_query(connection).await? {
-        return Ok(false);
-    }
-    if !interruptions::is_recent() {
-        return Ok(true);
-    }
-    // sqlx 0.9 doesn't count a `COPY` as pending, so only a round trip can reveal one. If it ends in time, sqlx takes its
-    // response for that of our query, and would be one response behind from then on.
-    let rows = timeout(ROUND_TRIP_TIMEOUT, run(connection, "SELECT")).await.ok().transpose()?;
-    Ok(rows.is_some_and(|rows| !rows.is_empty()))
+/// Drops a connection whose server has stopped reading, as in a `COPY` that is waiting for a lock.
+///
+/// The pool would wait for its unsent bytes before closing it. All that a hook can do is to give it another one to close.
+pub(crate) async fn abort(connection: &mut PgConnection, options: &PgConnectOptions) -> sqlx::Result<()> {
+    *connection = timeout(CONNECT_TIMEOUT, options.connect()).await.map_err(|_| sqlx::Error::PoolTimedOut)??;
+    Ok(())
 }
 
 /// Waits for the query of a connection that has been released. Returns `false` if that has to be cancelled.
-async fn finish_query(connection: &mut PgConnection) -> sqlx::Result<bool> {
+pub(crate) async fn finish_query(connection: &mut PgConnection) -> sqlx::Result<bool> {
     // sqlx queues a rollback without sending it.
     let limit = if connection.should_flush() { ROUND_TRIP_TIMEOUT } else { ABANDONED_QUERY_TIMEOUT };
     // Unlike a ping, this costs no round trip if nothing is pending.

@@ -20,7 +20,7 @@ use sqlx::{
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    cancellation::{is_reusable, is_watched, watch_client},
+    cancellation::{abort, check_copy, finish_query, watch_client},
     error::DatabaseError,
     permits::DeliveryPermits,
 };
@@ -90,6 +90,8 @@ struct PrimaryState {
     /// Connections that were opened before this time may lead to a former primary.
     replaced_at: Mutex<Option<Instant>>,
     is_used: AtomicBool,
+    /// The options that the pools were last given.
+    options: Mutex<Option<PgConnectOptions>>,
 }
 
 /// Notices failovers, and keeps the pools that Outpost has opened pointed at the primary.
@@ -101,9 +103,6 @@ pub(crate) struct PoolTarget {
     /// Whether the primary is being looked for.
     is_lost: bool,
     has_failed_over: bool,
-    /// Whether a direct connection to `primary` would be less secure, or would leave its query running when it is closed.
-    /// This is `None` until the pool first needs it.
-    needs_tunnel: Option<bool>,
 }
 
 impl PrimaryState {
@@ -126,13 +125,33 @@ impl PrimaryState {
             () = self.follower.promotion() => Ok(false),
         }
     }
+
+    /// Returns `false` if a connection that has returned to the pool must be closed, which cancels its statement.
+    async fn release(&self, connection: &mut PgConnection, metadata: PoolConnectionMetadata) -> sqlx::Result<bool> {
+        if self.is_stale(&metadata) {
+            return Ok(false);
+        }
+        if finish_query(connection).await? {
+            return Ok(!self.follower.needs_copy_check() || check_copy(connection).await);
+        }
+        let options = self.options.lock().clone();
+        if let Some(options) = options.filter(|_| connection.should_flush()) {
+            abort(connection, &options).await?;
+        }
+        Ok(false)
+    }
 }
 
 impl PoolTarget {
     pub(crate) async fn locate(follower: PrimaryFollower) -> Result<Self, DatabaseError> {
         let primary = follower.locate().await?;
-        let state = Arc::new(PrimaryState { follower, replaced_at: Mutex::default(), is_used: AtomicBool::new(false) });
-        Ok(Self { state, primary, is_lost: false, has_failed_over: false, needs_tunnel: None })
+        let state = Arc::new(PrimaryState {
+            follower,
+            replaced_at: Mutex::default(),
+            is_used: AtomicBool::new(false),
+            options: Mutex::default(),
+        });
+        Ok(Self { state, primary, is_lost: false, has_failed_over: false })
     }
 
     /// Returns a pool that connects to the primary on demand.
@@ -149,8 +168,8 @@ impl PoolTarget {
             })
             .after_connect(|connection, _| Box::pin(watch_client(connection)))
             .after_release(move |connection, metadata| {
-                let is_stale = state.is_stale(&metadata);
-                Box::pin(async move { Ok(!is_stale && is_reusable(connection).await?) })
+                let state = Arc::clone(&state);
+                Box::pin(async move { state.release(connection, metadata).await })
             })
             .connect_lazy_with(options);
         Ok(pool)
@@ -162,7 +181,6 @@ impl PoolTarget {
             let found = follower.locate().await?;
             self.has_failed_over |= follower.is_cut_off(&self.primary, &found).await?;
             self.primary = found;
-            self.needs_tunnel = None;
             self.is_lost = false;
         }
         Ok(follower.keep_sentinel(&mut self.primary).await?)
@@ -170,19 +188,11 @@ impl PoolTarget {
 
     async fn connect_options(&mut self) -> Result<PgConnectOptions, DatabaseError> {
         self.find_primary().await?;
-        let follower = &self.state.follower;
-        let direct = parse(&follower.url(&self.primary).await?)?;
-        let needs_tunnel = match self.needs_tunnel {
-            Some(needs_tunnel) => needs_tunnel,
-            None => follower.is_stricter_than_sqlx(&self.primary) || !is_watched(direct.clone()).await,
-        };
-        self.needs_tunnel = Some(needs_tunnel);
-        if !needs_tunnel {
-            return Ok(direct);
-        }
+        let (url, dir) = self.state.follower.tunnel(&self.primary).await?;
         // The host is only for messages.
-        let (url, dir) = follower.tunnel(&self.primary).await?;
-        Ok(parse(&url)?.socket(dir).host(direct.get_host()))
+        let options = parse(&url)?.socket(dir).host(&self.primary.host());
+        *self.state.options.lock() = Some(options.clone());
+        Ok(options)
     }
 
     /// Passes the current options to `apply`, and retires the open connections if the primary may have changed.

@@ -16,7 +16,7 @@ use super::{
     panics,
     shard::Shard,
 };
-use crate::context::{CallContext, direct_response::CallFuture, error::CallError, interruptions};
+use crate::context::{CallContext, direct_response::CallFuture, error::CallError};
 
 /// A call that has been admitted and is ready to run.
 pub(crate) struct Execution<'a> {
@@ -149,10 +149,6 @@ impl<T> Drop for ModuleCall<'_, T> {
     #[inline]
     fn drop(&mut self) {
         if let Some(code) = self.code.take() {
-            // A deadline marks every delivery, and the calls that it has made to this node.
-            if self.context.deadline.is_some() {
-                interruptions::record();
-            }
             panics::discard(self.shard, self.path, code);
         }
     }

@@ -6,7 +6,12 @@
 pub(super) const PING: &[u8] = b"S\0\0\0\x04";
 pub(super) const TERMINATE: &[u8] = b"X\0\0\0\x04";
 
-const HEADER_SIZE: usize = 5;
+/// The query with which the pool checks that a connection has finished its `COPY`, and has read the response.
+pub const COPY_CHECK: &str = "SELECT true AS outpost_copy_check";
+
+pub(super) const HEADER_SIZE: usize = 5;
+/// Stands for the startup message, which has no type. Like a query, it ends with `ReadyForQuery`.
+const STARTUP: u8 = 0;
 const CANCEL_REQUEST_CODE: u32 = 80_877_102;
 /// The size of the largest `BackendKeyData`.
 const MAX_BODY_SIZE: usize = 260;
@@ -20,7 +25,11 @@ pub(super) struct Exchange {
     pending: u32,
     /// Whether the client has begun an extended query without sending its `Sync`.
     is_unsynced: bool,
-    is_terminated: bool,
+    has_left: bool,
+    /// Whether the last request may be a `COPY`.
+    is_copy: bool,
+    /// Whether any request since the last [`COPY_CHECK`] may have been a `COPY`.
+    needs_copy_check: bool,
     /// The body of `BackendKeyData`.
     cancel_key: Vec<u8>,
     /// The transaction status of the last `ReadyForQuery`.
@@ -29,27 +38,33 @@ pub(super) struct Exchange {
 
 impl Exchange {
     pub(super) fn new() -> Self {
-        // The startup message has no type. Like a query, it ends with `ReadyForQuery`.
-        let from_client = Framer { header: vec![b'Q'], ..Framer::default() };
+        let from_client = Framer { header: vec![STARTUP], ..Framer::default() };
         Self {
             from_client,
             from_server: Framer::default(),
             pending: 0,
             is_unsynced: false,
-            is_terminated: false,
+            has_left: false,
+            is_copy: false,
+            needs_copy_check: false,
             cancel_key: Vec::new(),
             status: b'I',
         }
     }
 
     pub(super) fn record_request(&mut self, mut bytes: &[u8]) {
-        while let Some((kind, _)) = self.from_client.next_message(&mut bytes) {
+        while let Some((kind, body)) = self.from_client.next_message(&mut bytes) {
             match kind {
-                b'Q' | b'S' => {
+                STARTUP | b'Q' | b'S' => {
+                    let is_check = body.starts_with(COPY_CHECK.as_bytes());
+                    // sqlx doesn't count a `COPY` as pending, so the pool goes on to test a connection that has dropped one.
+                    self.has_left |= (kind == b'S' || is_check) && self.is_copy && self.pending > 0;
+                    self.is_copy = kind == b'Q' && may_be_copy(body);
+                    self.needs_copy_check = (self.needs_copy_check || self.is_copy) && !is_check;
                     self.pending += 1;
                     self.is_unsynced = false;
                 }
-                b'X' => self.is_terminated = true,
+                b'X' => self.has_left = true,
                 // Passwords and the data of a `COPY` continue an earlier request.
                 b'p' | b'd' | b'c' | b'f' => {}
                 _ => self.is_unsynced = true,
@@ -75,9 +90,22 @@ impl Exchange {
         self.pending > 0 || self.is_unsynced
     }
 
-    /// Returns `true` once the client has said that it is closing the connection.
-    pub(super) fn is_terminated(&self) -> bool {
-        self.is_terminated
+    /// Returns `true` once the client has said that it is closing the connection, or has abandoned a running `COPY`.
+    pub(super) fn has_left(&self) -> bool {
+        self.has_left
+    }
+
+    pub(super) fn needs_copy_check(&self) -> bool {
+        self.needs_copy_check
+    }
+
+    /// Returns `true` if a pooler may have given the connection's server to another client.
+    pub(super) fn is_between_transactions(&self) -> bool {
+        self.is_idle() && self.status == b'I'
+    }
+
+    fn is_idle(&self) -> bool {
+        !self.is_busy() && self.is_between_requests() && self.from_server.header.is_empty()
     }
 
     /// Returns `true` unless the client has only sent part of a message.
@@ -87,8 +115,7 @@ impl Exchange {
 
     /// Returns how the server would respond to a [`PING`], if that would have no other effect.
     pub(super) fn ping_response(&self) -> Option<[u8; 6]> {
-        let is_idle = !self.is_busy() && self.is_between_requests() && self.from_server.header.is_empty();
-        is_idle.then_some([b'Z', 0, 0, 0, 5, self.status])
+        self.is_idle().then_some([b'Z', 0, 0, 0, 5, self.status])
     }
 
     /// Returns the message that cancels the running statement from another connection, once the client has logged in.
@@ -98,6 +125,15 @@ impl Exchange {
         }
         let length = self.cancel_key.len() as u32 + 8;
         Some([&length.to_be_bytes(), &CANCEL_REQUEST_CODE.to_be_bytes(), &self.cancel_key[..]].concat())
+    }
+}
+
+/// Judges a query by its start. The server can run a `COPY TO` for a long time before it says that it is one.
+fn may_be_copy(query: &[u8]) -> bool {
+    match query.trim_ascii_start().first_chunk::<4>() {
+        Some(word) if word[0].is_ascii_alphabetic() => word.eq_ignore_ascii_case(b"copy"),
+        // This is a comment, or more space than we have kept.
+        _ => true,
     }
 }
 
@@ -192,6 +228,27 @@ mod tests {
         assert_eq!(exchange.ping_response(), None);
     }
 
+    #[test]
+    fn ping_during_a_copy_abandons_it() {
+        for (query, is_copy) in [("\n Copy t FROM STDIN", true), ("-- a\nCOPY t TO STDOUT", true), ("COMMIT", false)] {
+            let mut exchange = logged_in();
+            exchange.record_request(&[&message(b'Q', query.as_bytes()), PING].concat());
+            assert_eq!(exchange.has_left(), is_copy, "{query}");
+        }
+    }
+
+    #[test]
+    fn copy_needs_a_check_whatever_follows_it() {
+        let mut exchange = logged_in();
+        for (query, needs_check) in
+            [("BEGIN", false), ("COPY t TO STDOUT", true), ("COMMIT", true), (COPY_CHECK, false)]
+        {
+            exchange.record_request(&message(b'Q', query.as_bytes()));
+            exchange.record_response(&message(b'Z', b"I"));
+            assert_eq!((exchange.needs_copy_check(), exchange.has_left()), (needs_check, false), "{query}");
+        }
+    }
+
     /// Bodies that look like the messages which matter.
     fn bodies() -> impl Strategy<Value = Vec<Vec<u8>>> {
         let parts = prop::sample::select(vec![PING.to_vec(), TERMINATE.to_vec(), message(b'Z', b"E"), vec![b'K'; 300]]);
@@ -213,7 +270,7 @@ mod tests {
             }
             prop_assert_eq!(exchange.ping_response(), Some(*b"Z\0\0\0\x05T"));
             prop_assert_eq!(exchange.cancel_request(), logged_in().cancel_request());
-            prop_assert!(!exchange.is_terminated());
+            prop_assert!(!exchange.has_left() && !exchange.needs_copy_check());
         }
     }
 }

@@ -1,47 +1,65 @@
 //! Copies the bytes of one connection in both directions, until either side closes it.
 
-use std::{io, time::Duration};
+use std::{io, sync::OnceLock, time::Duration};
 
+use futures_util::FutureExt as _;
 use outpost_core::machine::net::UnixStream;
 use parking_lot::Mutex;
 use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, split},
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Interest, split},
     sync::mpsc,
-    time::Instant,
+    time::{Instant, sleep},
 };
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
-use super::exchange::{Exchange, PING, TERMINATE};
+use super::{
+    exchange::{Exchange, PING, TERMINATE},
+    reservation::{MAX_UNRESERVED_SIZE, Reservations},
+};
 use crate::server::ServerStream;
 
 pub(super) const BUFFER_SIZE: usize = 32 << 10;
 /// How long a response shows that the server is alive. sqlx pings after every query, and the round trips that this saves
 /// make up for the cost of the tunnel.
 const ALIVE_FOR: Duration = Duration::from_millis(100);
+/// Interval at which a relay that is waiting for the server checks whether its client is still there.
+const CLIENT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// What the relays of a tunnel have in common.
+#[derive(Debug, Default)]
+pub(super) struct Traffic {
+    /// Counts the connections whose query has neither ended nor been cancelled.
+    pub(super) queries: TaskTracker,
+    /// Counts the connections that have not been checked since their `COPY`.
+    pub(super) copies: TaskTracker,
+    supports_flush: OnceLock<bool>,
+}
 
 pub(super) struct Relay<'a> {
     state: Mutex<RelayState>,
-    /// Counts the connections that have a running query.
-    queries: &'a TaskTracker,
+    reservations: Reservations<'a>,
+    traffic: &'a Traffic,
 }
 
 struct RelayState {
     exchange: Exchange,
     responded_at: Instant,
     query: Option<TaskTrackerToken>,
+    copy: Option<TaskTrackerToken>,
     /// Whether the server has only received whole messages.
     is_between_requests: bool,
 }
 
 impl<'a> Relay<'a> {
-    pub(super) fn new(queries: &'a TaskTracker) -> Self {
+    pub(super) fn new(traffic: &'a Traffic) -> Self {
         let state = RelayState {
             exchange: Exchange::new(),
             responded_at: Instant::now(),
             query: None,
+            copy: None,
             is_between_requests: false,
         };
-        Self { state: Mutex::new(state), queries }
+        Self { state: Mutex::new(state), reservations: Reservations::new(&traffic.supports_flush), traffic }
     }
 
     /// Closes `client` at the end, which is how it learns of an error. The session stays open until [`Self::terminate`].
@@ -73,7 +91,7 @@ impl<'a> Relay<'a> {
 
     async fn forward_requests(
         &self,
-        mut client: impl AsyncRead + Unpin,
+        mut client: impl AsyncRead + AsRef<UnixStream> + Unpin,
         mut server: impl AsyncWrite + Unpin,
         ping_responses: mpsc::Sender<[u8; 6]>,
     ) -> io::Result<()> {
@@ -83,15 +101,39 @@ impl<'a> Relay<'a> {
                 && let Some(response) = self.ping_response()
             {
                 ping_responses.send(response).await.map_err(io::Error::other)?;
-            } else if self.record_request(&buffer) {
-                server.write_all(&buffer).await?;
-                server.flush().await?;
-                let mut state = self.state.lock();
-                state.is_between_requests = state.exchange.is_between_requests();
             } else {
+                tokio::select! {
+                    biased;
+                    result = self.forward_request(&buffer, client.as_ref(), &mut server) => result?,
+                    () = until_closed(client.as_ref()) => break,
+                }
+            }
+            if self.state.lock().exchange.has_left() {
                 break;
             }
             buffer.clear();
+        }
+        Ok(())
+    }
+
+    /// Discards `bytes` if the client is leaving, since nobody would wait for the response.
+    async fn forward_request(
+        &self,
+        bytes: &[u8],
+        client: &UnixStream,
+        server: &mut (impl AsyncWrite + Unpin),
+    ) -> io::Result<()> {
+        if bytes.len() > MAX_UNRESERVED_SIZE && self.state.lock().exchange.is_between_transactions() {
+            self.reservations.reserve(server).await?;
+            if is_closed(client) {
+                return Err(io::ErrorKind::BrokenPipe.into());
+            }
+        }
+        if self.record_request(bytes) {
+            server.write_all(bytes).await?;
+            server.flush().await?;
+            let mut state = self.state.lock();
+            state.is_between_requests = state.exchange.is_between_requests();
         }
         Ok(())
     }
@@ -101,17 +143,22 @@ impl<'a> Relay<'a> {
         if state.responded_at.elapsed() < ALIVE_FOR { state.exchange.ping_response() } else { None }
     }
 
-    /// Returns `false` if the client is leaving. Nobody would wait for any request that comes with that.
+    /// Returns `false` if the client is leaving.
     fn record_request(&self, bytes: &[u8]) -> bool {
         let mut state = self.state.lock();
         state.exchange.record_request(bytes);
-        if state.exchange.is_terminated() {
+        if state.exchange.has_left() {
             return false;
         }
         // The relay can end at any point while these bytes are written.
         state.is_between_requests = false;
         if state.exchange.is_busy() {
-            state.query.get_or_insert_with(|| self.queries.token());
+            state.query.get_or_insert_with(|| self.traffic.queries.token());
+        }
+        if state.exchange.needs_copy_check() {
+            state.copy.get_or_insert_with(|| self.traffic.copies.token());
+        } else {
+            state.copy = None;
         }
         true
     }
@@ -130,7 +177,11 @@ impl<'a> Relay<'a> {
                 Some(response) = ping_responses.recv() => buffer.extend(response),
                 size = server.read_buf(&mut buffer) => {
                     if size? == 0 {
-                        return Ok(());
+                        // An error that has ended a reservation is still here.
+                        return client.write_all(&buffer).await;
+                    }
+                    if !self.reservations.take_responses(&mut buffer) {
+                        continue;
                     }
                     self.record_response(&buffer);
                 }
@@ -147,6 +198,18 @@ impl<'a> Relay<'a> {
         if !state.exchange.is_busy() {
             state.query = None;
         }
+    }
+}
+
+/// Returns `true` if the client has closed the connection, even if some of its bytes have not been read.
+fn is_closed(client: &UnixStream) -> bool {
+    client.ready(Interest::READABLE).now_or_never().is_some_and(|ready| ready.map_or(true, |it| it.is_read_closed()))
+}
+
+/// tokio can only wait for a socket to be readable, which it is all the time if it has unread bytes.
+async fn until_closed(client: &UnixStream) {
+    while !is_closed(client) {
+        sleep(CLIENT_CHECK_INTERVAL).await;
     }
 }
 
@@ -173,8 +236,8 @@ mod tests {
         let (mut client, near) = UnixStream::pair().unwrap();
         let (mut server, far) = tokio::io::duplex(BUFFER_SIZE);
         let mut far: ServerStream = Box::new(far);
-        let queries = TaskTracker::new();
-        let relay = Relay::new(&queries);
+        let traffic = Traffic::default();
+        let relay = Relay::new(&traffic);
         let drive = async {
             pass(STARTUP, &mut client, &mut server).await;
             pass(&[KEY, READY].concat(), &mut server, &mut client).await;
