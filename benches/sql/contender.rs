@@ -33,9 +33,9 @@ const TABLES: &str = "SET ROLE shop; \
 pub(crate) enum Link {
     Direct,
     Proxied,
-    /// TLS with a private CA, which Outpost enforces with a tunnel.
+    /// TLS with a private CA.
     Verified,
-    /// PgBouncer in session mode, through which Outpost cancels queries with the same tunnel.
+    /// PgBouncer in session mode.
     Pooled,
 }
 

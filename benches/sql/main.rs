@@ -69,9 +69,11 @@ fn main() -> ExitCode {
     for scenario in scenarios {
         match scenario.as_str() {
             "route" => {
-                runtime(1).block_on(route("one query", Link::Direct));
-                runtime(1).block_on(route("one query, with `sslrootcert`", Link::Verified));
-                runtime(1).block_on(route("one query, behind PgBouncer", Link::Pooled));
+                runtime(1).block_on(route("one query", "/query", Link::Direct));
+                runtime(1).block_on(route("ten queries in a transaction", "/transaction", Link::Direct));
+                runtime(1).block_on(route("1,000 rows", "/rows", Link::Direct));
+                runtime(1).block_on(route("one query, with `sslrootcert`", "/query", Link::Verified));
+                runtime(1).block_on(route("one query, behind PgBouncer", "/query", Link::Pooled));
             }
             "trips" => runtime(1).block_on(trips()),
             "job" => runtime(1).block_on(job()),
@@ -82,16 +84,16 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// A route that runs one query.
-async fn route(work: &str, link: Link) {
+/// A route that only reads.
+async fn route(work: &str, path: &'static str, link: Link) {
     let mut entries = Vec::new();
     for contender in [Contender::outpost(1, 10, link).await, Contender::plain(10, link).await] {
-        client::run(contender.address, Post("/query", ""), CLIENTS, Duration::from_secs(1)).await;
+        client::run(contender.address, Post(path, ""), CLIENTS, Duration::from_secs(1)).await;
         entries.push((Series::new(contender.name, "requests/s"), contender));
     }
     for _ in 0..ROUNDS {
         for (series, contender) in &mut entries {
-            series.push(client::run(contender.address, Post("/query", ""), CLIENTS, ROUND_TIME).await.per_second);
+            series.push(client::run(contender.address, Post(path, ""), CLIENTS, ROUND_TIME).await.per_second);
         }
     }
     ratio::print_ratio("route", work, &entries[0].0, &entries[1].0, Target::AtLeast(0.95));

@@ -7,6 +7,7 @@ use outpost::prelude::*;
 use sqlx::{PgPool, postgres::PgPoolOptions};
 use tokio::net::TcpListener;
 
+const READ_PRODUCT: &str = "SELECT name FROM products WHERE id = $1";
 const INSERT_ORDER: &str = "INSERT INTO orders DEFAULT VALUES RETURNING id";
 
 struct Billing;
@@ -26,7 +27,27 @@ struct Site {
 }
 
 async fn query(pool: State<PgPool>) -> web::Result<String> {
-    Ok(sqlx::query_scalar("SELECT name FROM products WHERE id = $1").bind(1).fetch_one(&*pool).await?)
+    Ok(sqlx::query_scalar(READ_PRODUCT).bind(1).fetch_one(&*pool).await?)
+}
+
+async fn rows(pool: State<PgPool>) -> web::Result<String> {
+    let rows: Vec<(i32, String)> =
+        sqlx::query_as("SELECT n, repeat('x', 100) FROM generate_series(1, 1000) n").fetch_all(&*pool).await?;
+    Ok(rows.len().to_string())
+}
+
+async fn transaction(pool: State<PgPool>) -> web::Result<&'static str> {
+    let mut tx = pool.begin().await?;
+    for _ in 0..10 {
+        sqlx::query(READ_PRODUCT).bind(1).fetch_one(&mut *tx).await?;
+    }
+    tx.commit().await?;
+    Ok("ok")
+}
+
+/// The routes that both servers have in common.
+fn reads() -> Router<PgPool> {
+    Router::new().route("/query", post(query)).route("/rows", post(rows)).route("/transaction", post(transaction))
 }
 
 /// Inserts an order, and enqueues as many jobs as the body says.
@@ -49,7 +70,7 @@ async fn plain_order(pool: State<PgPool>) -> web::Result<&'static str> {
 
 pub(crate) fn outpost() -> ExitCode {
     let site = async |site: Site| {
-        let router = Router::new().route("/query", post(query).with_state(site.db.pool().clone()));
+        let router = reads().with_state(site.db.pool().clone());
         Ok::<_, BoxError>(router.route("/order", post(order)).with_state(site))
     };
     App::new("bench", "1.0.0").add(Module::web("site", site)).add(Module::service("billing", || Billing)).main()
@@ -59,6 +80,6 @@ pub(crate) fn outpost() -> ExitCode {
 pub(crate) async fn plain() -> Result<(), BoxError> {
     let pool = PgPoolOptions::new().max_connections(env::var("POOL")?.parse()?);
     let pool = pool.connect(&env::var("DATABASE_URL")?).await?;
-    let router = Router::new().route("/query", post(query)).route("/order", post(plain_order)).with_state(pool);
+    let router = reads().route("/order", post(plain_order)).with_state(pool);
     Ok(axum::serve(TcpListener::bind(env::var("LISTEN")?).await?, router).await?)
 }
