@@ -7,7 +7,7 @@ use outpost_proto::admin::v1::ChangeJobRequest;
 use outpost_testkit::{Setup, TestCluster};
 use outpost_tests::{authority::Authority, cluster::nodes, postgres::Postgres};
 use sqlx::{
-    AssertSqlSafe, ConnectOptions as _, Connection as _, PgConnection, Row as _,
+    AssertSqlSafe, ConnectOptions as _, Connection as _, Row as _,
     postgres::{PgConnectOptions, PgPoolCopyExt as _, PgPoolOptions},
     raw_sql,
 };
@@ -187,6 +187,22 @@ async fn drop_when_blocked(database: &Postgres, statement: impl Future) {
 }
 
 #[tokio::test]
+async fn copy_that_fills_the_sockets_is_cancelled_if_the_server_accepts_no_more_sessions() {
+    let database = Postgres::database().await;
+    database.sql(SLOW_TABLE).await;
+    let (_cluster, author) = start(nodes(1), &database.url(), shop).await;
+    let _lock = session(&database, LOCK).await;
+    let mut copy = author.db.copy_in_raw("COPY effects FROM STDIN").await.unwrap();
+    let chunk = b"1\n".repeat(1 << 15);
+    while timeout(Duration::from_secs(1), copy.send(&*chunk)).await.is_ok_and(|sent| sent.is_ok()) {}
+    wait_for_blocked(&database, 1).await;
+    let name = database.sql("SELECT current_database()").await.remove(0);
+    database.sql(&format!("ALTER DATABASE {name} CONNECTION LIMIT 0")).await;
+    drop(copy);
+    wait_for_blocked(&database, 0).await;
+}
+
+#[tokio::test]
 async fn next_query_does_not_get_the_response_of_a_dropped_copy() {
     let database = Postgres::database().await;
     database.sql(SLOW_TABLE).await;
@@ -262,26 +278,6 @@ async fn cancel_request_is_repeated_if_the_query_continues() {
     cancel(&database, &author, QueriesCall::on_pool(stubborn.to_owned()).untyped()).await;
     let running = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'DO $$ BEGIN PERFORM%'";
     wait_for_rows(&database, running, &["0"]).await;
-}
-
-#[tokio::test]
-async fn query_in_the_tunnel_waits_for_a_server_that_is_restarting() {
-    let mut database = Postgres::with(INATTENTIVE).await;
-    let (_cluster, author) = start(nodes(1), &database.url(), shop).await;
-    let pool = PgPoolOptions::new().connect_lazy_with((*author.db.connect_options()).clone());
-    database.crash();
-    let refused = PgConnection::connect_with(&pool.connect_options()).await.unwrap_err();
-    assert!(refused.to_string().contains("refused"), "{refused}");
-    let (result, ()) = tokio::join!(raw_sql("SELECT").execute(&pool), database.resume());
-    result.unwrap();
-}
-
-#[tokio::test]
-async fn url_of_the_tunnel_does_not_lead_to_the_server_without_tls() {
-    let database = Postgres::with(INATTENTIVE).await;
-    let (_cluster, author) = start(nodes(1), &database.url(), shop).await;
-    let url = author.db.connect_options().to_url_lossy();
-    assert!(!url.as_str().contains("127.0.0.1"), "{url}");
 }
 
 #[tokio::test]

@@ -17,3 +17,4 @@ mod migrations;
 mod pools;
 mod read_only;
 mod schemas;
+mod tunnel;

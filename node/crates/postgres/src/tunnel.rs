@@ -8,6 +8,7 @@
 //! - sqlx 0.9 cannot cancel a query. The tunnel does so when a connection is closed in the middle of one.
 //! - sqlx 0.9 loses track of a `COPY` that is dropped. The tunnel knows when the pool has to check for that.
 
+mod dead_end;
 mod exchange;
 mod relay;
 mod reservation;
@@ -19,6 +20,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::join;
 use outpost_core::machine::net::{UnixListener, UnixStream};
 use parking_lot::Mutex;
 use tokio::{
@@ -29,14 +31,16 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-pub use self::exchange::COPY_CHECK;
-use self::relay::{BUFFER_SIZE, Relay, Traffic};
+use self::relay::{Relay, Traffic};
+pub use self::{dead_end::DEAD_END_PORT, exchange::COPY_CHECK};
 use crate::server::{PgAddress, PgConnectError, PgServer, ServerStream, TrustedCertificate};
 
 /// Delay after a failure to accept a connection, such as for lack of file descriptors.
 const ACCEPT_DELAY: Duration = Duration::from_millis(100);
 const CANCEL_RETRY_DELAY: Duration = Duration::from_millis(200);
 const MAX_CANCEL_RETRIES: u32 = 3;
+/// How much a client can still write after its session has ended, so that it gets to read the server's last error.
+const MAX_DISCARDED_SIZE: u64 = 1 << 20;
 
 #[derive(Debug)]
 pub(crate) struct Tunnel {
@@ -44,7 +48,7 @@ pub(crate) struct Tunnel {
     /// The port in the name of the socket, which is that of the first primary.
     port: u16,
     destination: Arc<Destination>,
-    _task: AbortOnDropHandle<()>,
+    _task: AbortOnDropHandle<((), ())>,
 }
 
 #[derive(Debug)]
@@ -68,11 +72,15 @@ impl Tunnel {
             fs::create_dir(&dir)?;
             dir
         };
-        let listener = UnixListener::bind(dir.join(format!(".s.PGSQL.{port}")))?;
+        let bind = |port| UnixListener::bind(dir.join(format!(".s.PGSQL.{port}")));
+        let listener = bind(port)?;
+        let dead_end = bind(DEAD_END_PORT)?;
         let trusted = TrustedCertificate::default();
         let traffic = Traffic::default();
         let destination = Arc::new(Destination { server, address: Mutex::new(address), trusted, timeout, traffic });
-        let task = Handle::current().spawn(Arc::clone(&destination).serve(listener));
+        let relayed = Arc::clone(&destination);
+        let relays = serve(listener, move |client| Arc::clone(&relayed).relay(client));
+        let task = Handle::current().spawn(join(relays, serve(dead_end, dead_end::serve)));
         Ok(Self { dir, port, destination, _task: AbortOnDropHandle::new(task) })
     }
 
@@ -102,57 +110,60 @@ impl Drop for Tunnel {
     }
 }
 
-impl Destination {
-    async fn serve(self: Arc<Self>, listener: UnixListener) {
-        let mut connections = JoinSet::new();
-        loop {
-            match listener.accept().await {
-                // Any other process could log in with our client certificate.
-                Ok((client, _)) if is_this_process(&client) => drop(connections.spawn(Arc::clone(&self).relay(client))),
-                Ok(_) => {}
-                Err(error) => {
-                    tracing::warn!(%error, "failed to accept a connection of the pool");
-                    sleep(ACCEPT_DELAY).await;
-                }
+async fn serve<F>(listener: UnixListener, handle: impl Fn(UnixStream) -> F)
+where
+    F: Future<Output = io::Result<()>> + Send + 'static,
+{
+    let mut connections = JoinSet::new();
+    loop {
+        match listener.accept().await {
+            // Any other process could log in with our client certificate.
+            Ok((client, _)) if is_this_process(&client) => drop(connections.spawn(handle(client))),
+            Ok(_) => {}
+            Err(error) => {
+                tracing::warn!(%error, "failed to accept a connection of the pool");
+                sleep(ACCEPT_DELAY).await;
             }
-            while connections.try_join_next().is_some() {}
         }
+        // The client has learned of any error, since its connection is closed.
+        while connections.try_join_next().is_some() {}
     }
+}
 
-    /// The client learns of any error, since its connection is closed.
+impl Destination {
     async fn relay(self: Arc<Self>, mut client: UnixStream) -> io::Result<()> {
         let address = self.address.lock().clone();
         let mut server = match self.limit(self.connect(&address)).await {
             Ok(server) => server,
             Err(error) => {
-                // Closing a socket with unread data would reset it.
-                let _startup_message = client.read(&mut vec![0; BUFFER_SIZE]).await?;
-                return client.write_all(&error_response(&error)).await;
+                client.write_all(&error_response(&error)).await?;
+                return close(client).await;
             }
         };
         let relay = Relay::new(&self.traffic);
-        let result = relay.run(client, &mut server).await;
+        let result = relay.run(&mut client, &mut server).await;
+        let ((), closed) = join(self.end_session(relay, &address, server), close(client)).await;
+        result.and(closed)
+    }
+
+    /// Cancels the session's query, if it has one, and closes it.
+    async fn end_session(&self, relay: Relay<'_>, address: &PgAddress, mut server: ServerStream) {
         let request = relay.cancel_request();
         // A pooler ignores the cancel request of a client that has left, so that comes first.
         if let Some(request) = &request {
-            self.cancel(&address, request).await;
+            self.cancel(address, request).await;
         }
         let _ = timeout(self.timeout, relay.terminate(&mut server)).await;
-        if let Some(request) = &request {
-            self.repeat_cancel(&address, request, &mut server).await;
-        }
-        result
-    }
-
-    /// Repeats a request a few times while the session is open, because the server ignores one that arrives between two
-    /// statements. A pooler ends the session at once, and closes its own connection to the server.
-    async fn repeat_cancel(&self, address: &PgAddress, request: &[u8], session: &mut ServerStream) {
+        let Some(request) = &request else { return };
+        // The server ignores a request that arrives between two statements.
         for _ in 0..MAX_CANCEL_RETRIES {
-            if timeout(CANCEL_RETRY_DELAY, copy(session, &mut sink())).await.is_ok() {
+            if timeout(CANCEL_RETRY_DELAY, copy(&mut server, &mut sink())).await.is_ok() {
                 return;
             }
             self.cancel(address, request).await;
         }
+        // If the network is down, the query must not reach the server once it is back.
+        server.reset();
     }
 
     async fn connect(&self, address: &PgAddress) -> Result<ServerStream, PgConnectError> {
@@ -179,15 +190,59 @@ impl Destination {
     }
 }
 
+/// Ends the input of a client, but lets it write for a while, as TCP would.
+async fn close(mut client: UnixStream) -> io::Result<()> {
+    client.shutdown().await?;
+    copy(&mut client.take(MAX_DISCARDED_SIZE), &mut sink()).await.map(drop)
+}
+
 fn is_this_process(client: &UnixStream) -> bool {
     client.peer_cred().is_ok_and(|peer| peer.pid() == Some(std::process::id().cast_signed()))
 }
 
 /// Encodes the message with which a server refuses a connection.
 fn error_response(error: &PgConnectError) -> Vec<u8> {
-    // sqlx's pool waits for a server that is restarting, which refuses connections and then says `cannot_connect_now`.
-    let is_restarting = matches!(error, PgConnectError::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused);
-    let code = if is_restarting { "57P03" } else { "08001" };
+    // sqlx's pool and its listener wait for a server that says `cannot_connect_now`. A certificate will stay invalid.
+    let is_temporary = match error {
+        PgConnectError::Io(error) => !matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::Other),
+        _ => matches!(error, PgConnectError::TimedOut(_)),
+    };
+    let code = if is_temporary { "57P03" } else { "08001" };
     let fields = format!("SFATAL\0VFATAL\0C{code}\0M{error}\0\0");
     [&b"E"[..], &(fields.len() as u32 + 4).to_be_bytes(), fields.as_bytes()].concat()
+}
+
+#[cfg(all(test, not(outpost_simulation)))]
+mod tests {
+    use outpost_core::{
+        config::{Secret, StoreSettings},
+        machine::net::TcpListener,
+    };
+
+    use super::*;
+
+    #[tokio::test]
+    async fn session_is_reset_if_its_query_cannot_be_cancelled() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let local = listener.local_addr().unwrap();
+        let address = PgAddress::Tcp { name: "localhost".to_owned(), ip: local.ip(), port: local.port() };
+        let settings = StoreSettings { url: Secret::new("postgres://localhost?sslmode=disable"), ..Default::default() };
+        let server = PgServer::new(&settings, &Default::default()).unwrap();
+        let tunnel = Tunnel::open(server, address, Duration::from_secs(1)).unwrap();
+        let mut client = UnixStream::connect(tunnel.dir.join(format!(".s.PGSQL.{}", tunnel.port))).await.unwrap();
+        client.write_all(b"\0\0\0\x09\0\x03\0\0\0").await.unwrap();
+        let (mut session, _) = listener.accept().await.unwrap();
+        drop(listener);
+        session.read_exact(&mut [0; 9]).await.unwrap();
+        // In a transaction, the tunnel has no requests of its own.
+        session.write_all(b"K\0\0\0\x0c12345678Z\0\0\0\x05T").await.unwrap();
+        client.read_exact(&mut [0; 19]).await.unwrap();
+        client.write_all(b"Q\0\0\0\x0bCOMMIT\0").await.unwrap();
+        session.read_exact(&mut [0; 12]).await.unwrap();
+
+        drop(client);
+        tunnel.until_idle().await;
+        // After a normal close, the first write would succeed.
+        session.write_all(b"Z").await.unwrap_err();
+    }
 }

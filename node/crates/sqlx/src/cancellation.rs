@@ -23,7 +23,6 @@ const ABANDONED_QUERY_TIMEOUT: Duration = Duration::from_millis(50);
 const ROUND_TRIP_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a connection has to get its name back.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(2);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Makes the server cancel a query by itself if this process is killed.
 const WATCH_CLIENT: &str = "SELECT set_config('client_connection_check_interval', '50ms', false) \
@@ -47,11 +46,9 @@ pub(crate) async fn check_copy(connection: &mut PgConnection) -> bool {
     rows.first().is_some_and(|row| row.try_get("outpost_copy_check").unwrap_or(false))
 }
 
-/// Drops a connection whose server has stopped reading, as in a `COPY` that is waiting for a lock.
-///
-/// The pool would wait for its unsent bytes before closing it. All that a hook can do is to give it another one to close.
-pub(crate) async fn abort(connection: &mut PgConnection, options: &PgConnectOptions) -> sqlx::Result<()> {
-    *connection = timeout(CONNECT_TIMEOUT, options.connect()).await.map_err(|_| sqlx::Error::PoolTimedOut)??;
+/// Drops a connection without sending its remaining bytes, and gives the pool one to the tunnel's dead end to close instead.
+pub(crate) async fn abort(connection: &mut PgConnection, dead_end: &PgConnectOptions) -> sqlx::Result<()> {
+    *connection = dead_end.connect().await?;
     Ok(())
 }
 

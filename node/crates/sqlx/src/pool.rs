@@ -10,7 +10,7 @@ use std::{
 
 use outpost_core::config::Secret;
 use outpost_migrate::text::{describe, location};
-use outpost_postgres::{LocatedPrimary, PrimaryFollower};
+use outpost_postgres::{DEAD_END_PORT, LocatedPrimary, PrimaryFollower};
 use parking_lot::Mutex;
 use sqlx::{
     ConnectOptions as _, Connection as _, PgConnection, PgPool,
@@ -30,6 +30,8 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a connection is trusted after sqlx has tested it on its return to the pool, as in HikariCP.
 const TRUSTED_FOR: Duration = Duration::from_millis(500);
+/// sqlx's default. If it enforced this itself, it would close a connection without calling our hook.
+const MAX_LIFETIME: Duration = Duration::from_secs(30 * 60);
 
 /// A pool, and those that have replaced it.
 ///
@@ -90,8 +92,6 @@ struct PrimaryState {
     /// Connections that were opened before this time may lead to a former primary.
     replaced_at: Mutex<Option<Instant>>,
     is_used: AtomicBool,
-    /// The options that the pools were last given.
-    options: Mutex<Option<PgConnectOptions>>,
 }
 
 /// Notices failovers, and keeps the pools that Outpost has opened pointed at the primary.
@@ -107,7 +107,8 @@ pub(crate) struct PoolTarget {
 
 impl PrimaryState {
     fn is_stale(&self, connection: &PoolConnectionMetadata) -> bool {
-        self.replaced_at.lock().is_some_and(|replaced_at| connection.age >= replaced_at.elapsed())
+        let replaced_at = *self.replaced_at.lock();
+        connection.age > MAX_LIFETIME || replaced_at.is_some_and(|replaced_at| connection.age >= replaced_at.elapsed())
     }
 
     async fn check(&self, connection: &mut PgConnection, metadata: PoolConnectionMetadata) -> sqlx::Result<bool> {
@@ -127,30 +128,18 @@ impl PrimaryState {
     }
 
     /// Returns `false` if a connection that has returned to the pool must be closed, which cancels its statement.
-    async fn release(&self, connection: &mut PgConnection, metadata: PoolConnectionMetadata) -> sqlx::Result<bool> {
-        if self.is_stale(&metadata) {
+    async fn is_reusable(&self, connection: &mut PgConnection, metadata: PoolConnectionMetadata) -> sqlx::Result<bool> {
+        if self.is_stale(&metadata) || !finish_query(connection).await? {
             return Ok(false);
         }
-        if finish_query(connection).await? {
-            return Ok(!self.follower.needs_copy_check() || check_copy(connection).await);
-        }
-        let options = self.options.lock().clone();
-        if let Some(options) = options.filter(|_| connection.should_flush()) {
-            abort(connection, &options).await?;
-        }
-        Ok(false)
+        Ok(!self.follower.needs_copy_check() || check_copy(connection).await)
     }
 }
 
 impl PoolTarget {
     pub(crate) async fn locate(follower: PrimaryFollower) -> Result<Self, DatabaseError> {
         let primary = follower.locate().await?;
-        let state = Arc::new(PrimaryState {
-            follower,
-            replaced_at: Mutex::default(),
-            is_used: AtomicBool::new(false),
-            options: Mutex::default(),
-        });
+        let state = Arc::new(PrimaryState { follower, replaced_at: Mutex::default(), is_used: AtomicBool::new(false) });
         Ok(Self { state, primary, is_lost: false, has_failed_over: false })
     }
 
@@ -158,9 +147,11 @@ impl PoolTarget {
     pub(crate) async fn open_pool(&mut self, max_connections: u32) -> Result<PgPool, DatabaseError> {
         let options = self.connect_options().await?;
         let state = Arc::clone(&self.state);
+        let dead_end = Arc::new(options.clone().port(DEAD_END_PORT));
         let on_acquire = Arc::clone(&state);
         let pool = PgPoolOptions::new()
             .max_connections(max_connections)
+            .max_lifetime(None)
             .test_before_acquire(false)
             .before_acquire(move |connection, metadata| {
                 let state = Arc::clone(&on_acquire);
@@ -169,7 +160,13 @@ impl PoolTarget {
             .after_connect(|connection, _| Box::pin(watch_client(connection)))
             .after_release(move |connection, metadata| {
                 let state = Arc::clone(&state);
-                Box::pin(async move { state.release(connection, metadata).await })
+                let dead_end = Arc::clone(&dead_end);
+                Box::pin(async move {
+                    if state.is_reusable(connection, metadata).await? {
+                        return Ok(true);
+                    }
+                    abort(connection, &dead_end).await.map(|()| false)
+                })
             })
             .connect_lazy_with(options);
         Ok(pool)
@@ -190,9 +187,7 @@ impl PoolTarget {
         self.find_primary().await?;
         let (url, dir) = self.state.follower.tunnel(&self.primary).await?;
         // The host is only for messages.
-        let options = parse(&url)?.socket(dir).host(&self.primary.host());
-        *self.state.options.lock() = Some(options.clone());
-        Ok(options)
+        Ok(parse(&url)?.socket(dir).host(&self.primary.host()))
     }
 
     /// Passes the current options to `apply`, and retires the open connections if the primary may have changed.

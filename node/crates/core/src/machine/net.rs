@@ -48,6 +48,14 @@ pub fn limit_unsent_data(stream: &TcpStream) {
     let _ = stream;
 }
 
+/// Makes closing `stream` reset it, so that the kernel stops trying to deliver its data.
+pub fn discard_unsent_data(stream: &TcpStream) {
+    // This only fails if the connection has already ended.
+    #[cfg(not(outpost_simulation))]
+    let _ = socket2::SockRef::from(stream).set_linger(Some(std::time::Duration::ZERO));
+    let _ = stream;
+}
+
 /// Returns `true` if the kernel supports IPv6 sockets, whether or not any interface has an IPv6 address.
 pub(crate) fn has_ipv6() -> bool {
     std::net::UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok()

@@ -4,7 +4,7 @@ use std::{io, net::SocketAddr, sync::Arc};
 
 use outpost_core::machine::{
     disk,
-    net::{TcpStream, UnixStream},
+    net::{TcpStream, UnixStream, discard_unsent_data},
 };
 use outpost_credentials::postgres::{PostgresVerifier, Verification};
 use tokio::{
@@ -30,9 +30,26 @@ const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
 pub(crate) type ServerStream = Box<dyn Socket>;
 
-pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {
+    /// Closes the stream, and gives up on the bytes that have not reached the server.
+    fn reset(self: Box<Self>);
+}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+impl Socket for TcpStream {
+    fn reset(self: Box<Self>) {
+        discard_unsent_data(&self);
+    }
+}
+
+impl Socket for TlsStream<TcpStream> {
+    fn reset(self: Box<Self>) {
+        discard_unsent_data(self.get_ref().0);
+    }
+}
+
+impl Socket for UnixStream {
+    fn reset(self: Box<Self>) {}
+}
 
 /// The last certificate whose server has proven with channel binding that it knows the password.
 #[derive(Debug, Default)]

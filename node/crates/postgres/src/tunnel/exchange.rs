@@ -26,7 +26,7 @@ pub(super) struct Exchange {
     /// Whether the client has begun an extended query without sending its `Sync`.
     is_unsynced: bool,
     has_left: bool,
-    /// Whether the last request may be a `COPY`.
+    /// Whether the last request may be a `COPY`, and has not failed.
     is_copy: bool,
     /// Whether any request since the last [`COPY_CHECK`] may have been a `COPY`.
     needs_copy_check: bool,
@@ -76,6 +76,8 @@ impl Exchange {
         while let Some(message) = self.from_server.next_message(&mut bytes) {
             match message {
                 (b'K', key) => self.cancel_key = key.to_vec(),
+                // sqlx reports an error without waiting for the end of the response.
+                (b'E', _) => self.is_copy = false,
                 (b'Z', &[status]) => {
                     self.pending = self.pending.saturating_sub(1);
                     self.status = status;
@@ -129,11 +131,20 @@ impl Exchange {
 }
 
 /// Judges a query by its start. The server can run a `COPY TO` for a long time before it says that it is one.
-fn may_be_copy(query: &[u8]) -> bool {
-    match query.trim_ascii_start().first_chunk::<4>() {
-        Some(word) if word[0].is_ascii_alphabetic() => word.eq_ignore_ascii_case(b"copy"),
-        // This is a comment, or more space than we have kept.
-        _ => true,
+fn may_be_copy(mut query: &[u8]) -> bool {
+    loop {
+        let (rest, end): (_, &[u8]) = match query.trim_ascii_start() {
+            [b'-', b'-', rest @ ..] => (rest, b"\n"),
+            [b'/', b'*', rest @ ..] => (rest, b"*/"),
+            [b';', ..] => return true,
+            rest => return rest.first_chunk::<4>().is_none_or(|word| word.eq_ignore_ascii_case(b"copy")),
+        };
+        let Some(size) = rest.windows(end.len()).position(|it| it == end) else { return true };
+        // Comments can be nested.
+        if rest[..size].windows(2).any(|it| it == b"/*") {
+            return true;
+        }
+        query = &rest[size + end.len()..];
     }
 }
 
@@ -230,7 +241,15 @@ mod tests {
 
     #[test]
     fn ping_during_a_copy_abandons_it() {
-        for (query, is_copy) in [("\n Copy t FROM STDIN", true), ("-- a\nCOPY t TO STDOUT", true), ("COMMIT", false)] {
+        let long_comment = format!("/*{}*/ COPY t TO STDOUT", " ".repeat(MAX_BODY_SIZE));
+        for (query, is_copy) in [
+            ("\n Copy t FROM STDIN", true),
+            ("-- a\n/* b */COPY t TO STDOUT", true),
+            ("/* a /* b */ SELECT */ COPY t TO STDOUT", true),
+            (&long_comment, true),
+            ("-- copy\n/* copy */ (SELECT)", false),
+            ("COMMIT", false),
+        ] {
             let mut exchange = logged_in();
             exchange.record_request(&[&message(b'Q', query.as_bytes()), PING].concat());
             assert_eq!(exchange.has_left(), is_copy, "{query}");

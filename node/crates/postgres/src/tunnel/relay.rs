@@ -14,11 +14,10 @@ use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
 use super::{
     exchange::{Exchange, PING, TERMINATE},
-    reservation::{MAX_UNRESERVED_SIZE, Reservations},
+    reservation::Reservations,
 };
-use crate::server::ServerStream;
 
-pub(super) const BUFFER_SIZE: usize = 32 << 10;
+const BUFFER_SIZE: usize = 32 << 10;
 /// How long a response shows that the server is alive. sqlx pings after every query, and the round trips that this saves
 /// make up for the cost of the tunnel.
 const ALIVE_FOR: Duration = Duration::from_millis(100);
@@ -62,8 +61,8 @@ impl<'a> Relay<'a> {
         Self { state: Mutex::new(state), reservations: Reservations::new(&traffic.supports_flush), traffic }
     }
 
-    /// Closes `client` at the end, which is how it learns of an error. The session stays open until [`Self::terminate`].
-    pub(super) async fn run(&self, mut client: UnixStream, server: &mut ServerStream) -> io::Result<()> {
+    /// Returns when either side has finished. The session stays open until [`Self::terminate`].
+    pub(super) async fn run(&self, client: &mut UnixStream, server: impl AsyncRead + AsyncWrite) -> io::Result<()> {
         let (from_client, to_client) = client.split();
         let (from_server, to_server) = split(server);
         let (ping_responses, receiver) = mpsc::channel(1);
@@ -82,7 +81,7 @@ impl<'a> Relay<'a> {
     }
 
     /// Ends the session. PgBouncer cannot cancel a query that is still waiting for a server, but this makes it drop that.
-    pub(super) async fn terminate(&self, server: &mut ServerStream) -> io::Result<()> {
+    pub(super) async fn terminate(&self, server: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
         if self.state.lock().is_between_requests {
             server.write_all(TERMINATE).await?;
         }
@@ -123,7 +122,7 @@ impl<'a> Relay<'a> {
         client: &UnixStream,
         server: &mut (impl AsyncWrite + Unpin),
     ) -> io::Result<()> {
-        if bytes.len() > MAX_UNRESERVED_SIZE && self.state.lock().exchange.is_between_transactions() {
+        if self.reservations.is_needed(bytes.len()) && self.state.lock().exchange.is_between_transactions() {
             self.reservations.reserve(server).await?;
             if is_closed(client) {
                 return Err(io::ErrorKind::BrokenPipe.into());
@@ -169,25 +168,32 @@ impl<'a> Relay<'a> {
         mut client: impl AsyncWrite + Unpin,
         mut ping_responses: mpsc::Receiver<[u8; 6]>,
     ) -> io::Result<()> {
-        let mut buffer = Vec::with_capacity(BUFFER_SIZE);
+        let mut received = Vec::with_capacity(BUFFER_SIZE);
+        let mut unsent = Vec::new();
         loop {
+            let read = async {
+                // A client doesn't read its notifications while it is writing the statement that waits for a reservation.
+                if !unsent.is_empty() {
+                    self.reservations.until_asking().await;
+                }
+                server.read_buf(&mut received).await
+            };
             tokio::select! {
                 // A ping's response belongs before anything that the server has sent since.
                 biased;
-                Some(response) = ping_responses.recv() => buffer.extend(response),
-                size = server.read_buf(&mut buffer) => {
-                    if size? == 0 {
-                        // An error that has ended a reservation is still here.
-                        return client.write_all(&buffer).await;
+                Some(response) = ping_responses.recv() => unsent.extend(response),
+                size = client.write(&unsent), if !unsent.is_empty() => drop(unsent.drain(..size?)),
+                size = read => {
+                    if !matches!(size, Ok(1..)) {
+                        // This includes an error with which the server has ended a reservation.
+                        return client.write_all(&[unsent, received].concat()).await;
                     }
-                    if !self.reservations.take_responses(&mut buffer) {
-                        continue;
+                    if self.reservations.take_responses(&mut received) {
+                        self.record_response(&received);
+                        unsent.append(&mut received);
                     }
-                    self.record_response(&buffer);
                 }
             }
-            client.write_all(&buffer).await?;
-            buffer.clear();
         }
     }
 
@@ -233,10 +239,9 @@ mod tests {
 
     /// Logs in and runs `session`. Returns what the server receives afterwards, and whether a query needs cancelling.
     async fn relay(session: impl AsyncFnOnce(&mut UnixStream, &mut DuplexStream)) -> (Vec<u8>, bool) {
-        let (mut client, near) = UnixStream::pair().unwrap();
-        let (mut server, far) = tokio::io::duplex(BUFFER_SIZE);
-        let mut far: ServerStream = Box::new(far);
-        let traffic = Traffic::default();
+        let (mut client, mut near) = UnixStream::pair().unwrap();
+        let (mut server, mut far) = tokio::io::duplex(BUFFER_SIZE);
+        let traffic = Traffic { supports_flush: true.into(), ..Traffic::default() };
         let relay = Relay::new(&traffic);
         let drive = async {
             pass(STARTUP, &mut client, &mut server).await;
@@ -244,7 +249,7 @@ mod tests {
             session(&mut client, &mut server).await;
             client.shutdown().await.unwrap();
         };
-        tokio::join!(relay.run(near, &mut far), drive).0.unwrap();
+        tokio::join!(relay.run(&mut near, &mut far), drive).0.unwrap();
         relay.terminate(&mut far).await.unwrap();
         let mut rest = Vec::new();
         server.read_to_end(&mut rest).await.unwrap();

@@ -15,12 +15,14 @@ use tokio::{
 use super::exchange::{HEADER_SIZE, PING};
 
 /// Half of PgBouncer's default `pkt_buf`.
-pub(super) const MAX_UNRESERVED_SIZE: usize = 2048;
+const MAX_UNRESERVED_SIZE: usize = 2048;
 /// Closes a portal that doesn't exist, and asks for the response.
 const CLOSE_AND_FLUSH: &[u8] = b"C\0\0\0\x0dPoutpost\0H\0\0\0\x04";
 const BEGIN: &[u8] = b"Q\0\0\0\x0aBEGIN\0";
 const ROLLBACK: &[u8] = b"Q\0\0\0\x0dROLLBACK\0";
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// One timeout can also mean that either end has stalled.
+const FLUSH_ATTEMPTS: u32 = 2;
 
 /// The requests that the tunnel itself makes on one connection.
 pub(super) struct Reservations<'a> {
@@ -34,13 +36,19 @@ impl<'a> Reservations<'a> {
         Self { supports_flush, unanswered: watch::Sender::new(0) }
     }
 
+    /// Returns `true` if a request of this size has to wait for [`Self::reserve`], unless it is in a transaction.
+    ///
+    /// That includes the first request of the first connections. Later, the probe would destroy an unnamed statement.
+    pub(super) fn is_needed(&self, size: usize) -> bool {
+        self.supports_flush.get().is_none_or(|&supports_flush| supports_flush && size > MAX_UNRESERVED_SIZE)
+    }
+
     /// Waits until the connection, which must be idle, has a server. Responses must pass through [`Self::take_responses`].
     pub(super) async fn reserve(&self, server: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
-        let supports_flush = match self.supports_flush.get() {
-            Some(&supports_flush) => supports_flush,
-            None => self.probe(server).await?,
-        };
-        if supports_flush {
+        if self.supports_flush.get().is_none() {
+            self.probe(server).await?;
+        }
+        if self.supports_flush.get() == Some(&true) {
             self.send(server, CLOSE_AND_FLUSH).await?;
             self.until_answered().await;
         }
@@ -48,19 +56,22 @@ impl<'a> Reservations<'a> {
     }
 
     /// Finds out whether `Flush` works. In a transaction, a pooler that doesn't respond isn't merely waiting for a server.
-    async fn probe(&self, server: &mut (impl AsyncWrite + Unpin)) -> io::Result<bool> {
+    async fn probe(&self, server: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
         self.send(server, BEGIN).await?;
         self.until_answered().await;
-        self.send(server, CLOSE_AND_FLUSH).await?;
-        let supports_flush = timeout(FLUSH_TIMEOUT, self.until_answered()).await.is_ok();
-        for request in [PING, ROLLBACK] {
-            self.send(server, request).await?;
+        let mut supports_flush = false;
+        for _ in 0..FLUSH_ATTEMPTS {
+            self.send(server, CLOSE_AND_FLUSH).await?;
+            supports_flush |= timeout(FLUSH_TIMEOUT, self.until_answered()).await.is_ok();
+            self.send(server, PING).await?;
             self.until_answered().await;
         }
+        self.send(server, ROLLBACK).await?;
+        self.until_answered().await;
         if self.supports_flush.set(supports_flush).is_ok() && !supports_flush {
             tracing::warn!("the pooler ignores `Flush`, so it may run a large statement that has been abandoned");
         }
-        Ok(supports_flush)
+        Ok(())
     }
 
     async fn send(&self, server: &mut (impl AsyncWrite + Unpin), request: &[u8]) -> io::Result<()> {
@@ -72,6 +83,11 @@ impl<'a> Reservations<'a> {
     async fn until_answered(&self) {
         // This cannot fail, because `self` owns the sender.
         let _ = self.unanswered.subscribe().wait_for(|&count| count == 0).await;
+    }
+
+    /// Completes as soon as one of our own requests is waiting for its response.
+    pub(super) async fn until_asking(&self) {
+        let _ = self.unanswered.subscribe().wait_for(|&count| count > 0).await;
     }
 
     /// Removes the responses to our own requests. Returns `false` if more are due, in which case the caller must append to
@@ -146,7 +162,8 @@ mod tests {
         let pooler = async {
             let ready = b"Z\0\0\0\x05T".as_slice();
             let synced = ([CLOSE_AND_FLUSH, PING].concat(), [b"3\0\0\0\x04", ready].concat());
-            for (request, mut response) in [(BEGIN.into(), ready.into()), synced, (ROLLBACK.into(), ready.into())] {
+            let script = [(BEGIN.into(), ready.into()), synced.clone(), synced, (ROLLBACK.into(), ready.into())];
+            for (request, mut response) in script {
                 let mut received = vec![0; request.len()];
                 tokio::io::AsyncReadExt::read_exact(&mut far, &mut received).await.unwrap();
                 assert_eq!(received, request);
@@ -154,9 +171,6 @@ mod tests {
             }
         };
         tokio::join!(reservations.reserve(&mut near), pooler).0.unwrap();
-
-        let mut sent = Vec::new();
-        reservations.reserve(&mut sent).await.unwrap();
-        assert_eq!(sent, b"");
+        assert!(!reservations.is_needed(usize::MAX));
     }
 }
