@@ -75,6 +75,22 @@ async fn slow_jobs_leave_connections_for_requests() {
 }
 
 #[tokio::test]
+async fn node_leaves_the_jobs_that_it_has_no_connection_for_to_others() {
+    let shop = Shop::start(nodes(1).set("sql.max_connections", "6")).await;
+    let lock = session(&shop.database, "SELECT pg_advisory_lock(1)").await;
+    let mut tx = shop.senders.db.begin().await.unwrap();
+    for _ in 0..100 {
+        shop.senders.jobs.enqueue_in(&mut tx, EffectsCall::held(1)).unwrap();
+    }
+    tx.commit().await.unwrap();
+    wait_for_blocked(&shop.database, 3).await;
+    let states = shop.database.sql("SELECT state, count(*) FROM outpost_jobs GROUP BY 1 ORDER BY 1").await;
+    assert_eq!(states, ["ready|97", "running|3"]);
+    drop(lock);
+    assert_eq!(shop.effects().await.len(), 100);
+}
+
+#[tokio::test]
 async fn job_does_not_wait_for_the_backlog_of_another_method() {
     let shop = Shop::start(nodes(1).set("sql.max_connections", "2")).await;
     let lock = session(&shop.database, "SELECT pg_advisory_lock(1)").await;
@@ -82,7 +98,8 @@ async fn job_does_not_wait_for_the_backlog_of_another_method() {
         shop.senders.jobs.enqueue(EffectsCall::held(1)).await.unwrap();
     }
     shop.senders.jobs.enqueue(EffectsCall::record("job".to_owned(), 1)).await.unwrap();
-    wait_for_rows(&shop.database, "SELECT count(*) FROM outpost_jobs WHERE state = 'running'", &["41"]).await;
+    let running = "SELECT queue, count(*) FROM outpost_jobs WHERE state = 'running' GROUP BY 1 ORDER BY 1";
+    wait_for_rows(&shop.database, running, &["/Effects/held|1", "/Effects/record|1"]).await;
     drop(lock);
     let effects = shop.effects().await;
     assert!(effects[..20].contains(&"job|1".to_owned()), "{effects:?}");

@@ -427,6 +427,10 @@ impl<'a> Startup<'a> {
             store: Arc::clone(&self.storage.job_store),
             has_store: self.storage.store.is_some(),
             uses_jobs: self.app.modules.iter().any(Module::uses_jobs),
+            #[cfg(feature = "sqlx")]
+            sql_connections: self.app.delivery_connections(self.settings),
+            #[cfg(not(feature = "sqlx"))]
+            sql_connections: 0,
             routes: Arc::clone(&modules.methods),
             policy: Arc::new(DeliveryPolicy::new(self.settings, modules.deliveries.clone())),
             clock: cluster.log.clock().clone(),

@@ -10,6 +10,7 @@ mod pacer;
 mod planner;
 pub mod queue_state;
 mod sequences;
+mod sql_window;
 mod sweeper;
 pub mod tasks;
 mod transition;
@@ -55,6 +56,8 @@ pub struct RunnerParts {
     pub has_store: bool,
     /// Whether the program declares anything that has to do with jobs. It can still register cron jobs if it doesn't.
     pub uses_jobs: bool,
+    /// Number of jobs that can have a `Tx` at the same time.
+    pub sql_connections: u32,
     pub routes: Arc<MethodRoutes>,
     pub policy: Arc<DeliveryPolicy>,
     pub clock: ClusterClock,
@@ -71,6 +74,7 @@ pub struct JobRunner {
     pub(crate) has_store: bool,
     /// Whether the program can have jobs other than cron jobs.
     pub has_method_jobs: bool,
+    pub(crate) sql_connections: u32,
     pub routes: Arc<MethodRoutes>,
     pub policy: Arc<DeliveryPolicy>,
     pub clock: ClusterClock,
@@ -133,6 +137,7 @@ impl JobRunner {
             store: parts.store,
             has_store: parts.has_store,
             has_method_jobs: parts.uses_jobs,
+            sql_connections: parts.sql_connections,
             routes: parts.routes,
             policy: parts.policy,
             clock: parts.clock,

@@ -43,6 +43,7 @@ pub use db::Db;
 pub use failover::Failover;
 pub use idempotency::IdempotencyKey;
 pub use migrations::Migrations;
+pub use permits::delivery_connections;
 pub use pool::{display, store_url};
 pub use schemas::{ModuleSchema, SqlModule};
 pub use sqlx;

@@ -19,9 +19,14 @@ pub(crate) struct DeliveryPermit {
     _method: OwnedSemaphorePermit,
 }
 
+/// Returns how many connections of a pool of this size deliveries can use.
+pub fn delivery_connections(pool_size: u32) -> u32 {
+    (pool_size / 2).max(1)
+}
+
 impl DeliveryPermits {
     pub(crate) fn new(connections: u32) -> Self {
-        let count = (connections as usize / 2).max(1);
+        let count = delivery_connections(connections) as usize;
         Self { count, shared: Arc::new(Semaphore::new(count)), by_method: Mutex::default() }
     }
 
@@ -41,5 +46,26 @@ impl DeliveryPermits {
         for semaphore in self.by_method.lock().values() {
             semaphore.close();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::{FutureExt as _, future::join_all};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn method_does_not_wait_for_the_backlog_of_another() {
+        let permits = DeliveryPermits::new(2);
+        let running = permits.acquire("busy").await.unwrap();
+        let mut backlog = pin!(join_all((0..10).map(|_| permits.acquire("busy"))));
+        let mut other = pin!(permits.acquire("other"));
+        assert!((&mut backlog).now_or_never().is_none() && (&mut other).now_or_never().is_none());
+        drop(running);
+        assert!(backlog.now_or_never().is_none());
+        other.now_or_never().unwrap().unwrap();
     }
 }

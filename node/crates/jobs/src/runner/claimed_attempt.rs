@@ -17,7 +17,7 @@ use outpost_store::{
     entry::REPLY_LANE,
     jobs::row::{JobRow, JobUpdate, PendingEnd},
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use super::{
@@ -314,6 +314,7 @@ impl Deliverable for ClaimedAttempt {
         self.is_unanswered = false;
         match result {
             Ok(result) => {
+                self.queue.stats.lock().sql_window.record_finish(Instant::now());
                 self.result = Ok(result);
                 Ok(())
             }

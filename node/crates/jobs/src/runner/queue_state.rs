@@ -6,6 +6,8 @@ use outpost_proto::id::{ModuleName, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::sql_window::SqlWindow;
+
 /// Start of the ID of a cron job, which is also the name of its queue.
 pub(crate) const CRON_PREFIX: &str = "cron:";
 /// Start of the ID of a job that delivers a reply.
@@ -52,6 +54,7 @@ pub(crate) struct QueueStats {
     pub(crate) is_full: bool,
     /// Whether an attempt has failed to reach its method since the worker's last claim.
     pub(crate) is_refused: bool,
+    pub(crate) sql_window: SqlWindow,
     pub(crate) delivered: u64,
     pub(crate) interrupted: u64,
     pub(crate) counts: QueueCounts,

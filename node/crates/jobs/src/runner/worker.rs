@@ -22,10 +22,6 @@ use crate::queue_options::QueueOptions;
 const ATTEMPTS_PER_KEY: u32 = 256;
 /// Number of attempts that a node runs at a time for all keys of a queue, unless it has a concurrency limit.
 const ATTEMPTS_PER_QUEUE: u32 = 1024;
-/// Number of attempts below which a node claims more jobs, if their method takes a `Tx`.
-///
-/// Most of them wait for a connection, so the node can afford to claim this many at once instead of a few at a time.
-const ATTEMPTS_PER_SQL_QUEUE: u32 = 64;
 /// Number of jobs whose results a node can still be storing when it claims more.
 const MAX_UNSAVED: u32 = 1024;
 /// Size of the first claim. It doubles while the queue has a backlog, which lets the other nodes get their share.
@@ -106,7 +102,7 @@ impl Worker {
         let room = if let Some(limit) = options.and_then(|it| it.limits.concurrency) {
             limit.saturating_sub(busy)
         } else if self.runner.routes.sql_methods.contains(&self.queue.name) {
-            if busy < ATTEMPTS_PER_SQL_QUEUE { ATTEMPTS_PER_SQL_QUEUE } else { 0 }
+            stats.sql_window.room(busy, self.runner.sql_connections, Instant::now())
         } else if options.is_some_and(|it| it.key.is_some()) {
             ATTEMPTS_PER_QUEUE.saturating_sub(busy)
         } else {

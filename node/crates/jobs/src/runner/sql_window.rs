@@ -1,0 +1,51 @@
+//! Decides how many jobs a node claims if their method takes a `Tx`. This module performs no I/O.
+//!
+//! Only a few of them have a connection at a time. Claiming more saves statements, but those jobs wait where no other node
+//! can take them, and time out if the wait is long. So a node only claims ahead as many as it has just finished.
+
+use std::{collections::VecDeque, time::Duration};
+
+use tokio::time::Instant;
+
+/// How long a finished job counts as recent. A claimed job waits at most about twice as long for its connection.
+const RECENT: Duration = Duration::from_millis(500);
+/// Maximum number of jobs to claim ahead at once.
+const MAX_AHEAD: usize = 64;
+
+/// The times at which a node has finished the last jobs of a queue.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SqlWindow(VecDeque<Instant>);
+
+impl SqlWindow {
+    pub(crate) fn record_finish(&mut self, now: Instant) {
+        if self.0.len() == MAX_AHEAD {
+            self.0.pop_front();
+        }
+        self.0.push_back(now);
+    }
+
+    /// Returns the number of jobs to claim while `busy` ones are running or waiting for one of `connections`.
+    pub(crate) fn room(&self, busy: u32, connections: u32, now: Instant) -> u32 {
+        let recent = self.0.iter().filter(|&&at| now - at < RECENT).count() as u32;
+        let ahead = if busy < recent { recent } else { 0 };
+        ahead.max(connections.saturating_sub(busy))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_queue_that_is_making_progress_claims_more_than_it_can_start() {
+        let mut window = SqlWindow::default();
+        let now = Instant::now();
+        assert_eq!([0, 4, 5].map(|busy| window.room(busy, 5, now)), [5, 1, 0]);
+        for _ in 0..1000 {
+            window.record_finish(now);
+        }
+        assert_eq!([0, 63, 64].map(|busy| window.room(busy, 5, now)), [64, 64, 0]);
+        assert_eq!(window.room(100, 250, now), 150);
+        assert_eq!(window.room(4, 5, now + RECENT), 1);
+    }
+}
