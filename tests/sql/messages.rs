@@ -135,7 +135,7 @@ async fn large_transaction_holds_a_bounded_number_of_locks() {
     enqueue_many(2000).await;
 }
 
-pub(crate) async fn enqueue_many(count: i64) {
+pub(crate) async fn enqueue_many(count: i64) -> Shop {
     let shop = Shop::start(nodes(1)).await;
     shop.cluster.pause("Effects/record").await;
     shop.database.sql(SLOW_COMMIT).await;
@@ -155,6 +155,18 @@ pub(crate) async fn enqueue_many(count: i64) {
     tokio::join!(tx.commit(), count_locks).0.unwrap();
     let ready = "SELECT count(*) FROM outpost_jobs WHERE state = 'ready'";
     wait_for_rows(&shop.database, ready, &[&count.to_string()]).await;
+    shop
+}
+
+#[tokio::test]
+async fn sequences_that_a_crash_has_left_blocked_start_however_many_there_are() {
+    /// Stands in for the timeout of a statement, which a server reaches at some size.
+    const LIMIT: &str = "CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+            ASSERT (SELECT count(*) FROM changed) <= 2000; RETURN NULL; END $$; \
+        CREATE TRIGGER refuse AFTER UPDATE ON outpost_jobs REFERENCING NEW TABLE AS changed EXECUTE FUNCTION refuse()";
+    let shop = enqueue_many(4500).await;
+    shop.database.sql(&format!("UPDATE outpost_jobs SET state = 'blocked'; {LIMIT}")).await;
+    wait_for_rows(&shop.database, "SELECT count(*) FROM outpost_jobs WHERE state = 'ready'", &["4500"]).await;
 }
 
 #[tokio::test]

@@ -6,15 +6,7 @@ mod stream;
 mod tls;
 mod url;
 
-use std::{
-    collections::BTreeMap,
-    error::Error as _,
-    io,
-    net::IpAddr,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, error::Error as _, io, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use outpost_core::{
     config::{Secret, StoreSettings},
@@ -150,12 +142,12 @@ impl PgServer {
         }
     }
 
-    /// Returns a URL with which sqlx logs in as the store does, through the Unix socket in `dir`.
-    pub(crate) async fn sqlx_url(&self, dir: &Path, port: u16) -> Result<Secret, PgConnectError> {
+    /// Returns a URL with which sqlx connects to one address in the same way, unless the store is stricter than it can be.
+    pub(crate) async fn sqlx_url(&self, address: &PgAddress) -> Result<Secret, PgConnectError> {
         let mut config = self.url.config.clone();
         let password_file = self.password_file.clone();
         let config = disk::blocking(move || load_password(&mut config, password_file).map(|()| config)).await??;
-        Ok(sqlx_url::build(&config, dir, port))
+        Ok(sqlx_url::build(&config, &self.url.tls, address))
     }
 
     /// Connects with or without TLS, and tries the other way if the mode allows it.

@@ -4,12 +4,9 @@
 
 use std::mem;
 
-use outpost_store::engine::StoreError;
+use outpost_store::{engine::StoreError, jobs::sequences::UNBLOCK_CHUNK};
 
 use super::JobRunner;
-
-/// Maximum number of sequences that one statement covers.
-const CHUNK: usize = 2000;
 
 impl JobRunner {
     /// Notes that the first job of a sequence may be a blocked one now.
@@ -24,7 +21,7 @@ pub(crate) async fn run(runner: &JobRunner) {
     loop {
         runner.on_changed_sequence.notified().await;
         let sequences = Vec::from_iter(mem::take(&mut *runner.changed_sequences.lock()));
-        for chunk in sequences.chunks(CHUNK) {
+        for chunk in sequences.chunks(UNBLOCK_CHUNK) {
             // The node's health probe reports store failures.
             match runner.store.unblock_sequences(chunk).await {
                 Ok(queues) => announce(runner, &queues),

@@ -5,6 +5,8 @@
 //! job's node after storing its result. Whichever of them comes last sees both changes, so neither waits for the other.
 //! On SQLite, triggers unblock the job in the transaction itself, and the statement only finds its queue.
 
+use std::collections::BTreeSet;
+
 use crate::{
     dialect::Dialect,
     engine::{SqlTransaction, StoreError, StoreValue},
@@ -22,40 +24,50 @@ pub fn lock_of(sequence: &SequenceId) -> u16 {
     u16::from_be_bytes([sequence[0], sequence[1]]) % LOCKS
 }
 
-/// Builds the statement that unblocks the first job in each of the selected sequences.
+/// Maximum number of sequences to unblock with one statement, which has a timeout.
+pub const UNBLOCK_CHUNK: usize = 2000;
+
+/// Unblocks the first job in each of the given sequences.
 ///
 /// Whoever has locked a blocked job has cancelled it or added to its sequence, and so runs this statement later.
-macro_rules! unblock {
-    ($sequences:literal) => {
-        concat!("WITH batch (_stream) AS (", $sequences, ") ", include_str!("sql/unblock.sql"))
-    };
-}
+const UNBLOCK: &str = concat!("WITH batch (_stream) AS (SELECT * FROM unnest($1)) ", include_str!("sql/unblock.sql"));
 
 impl NodeStore {
     /// Unblocks the jobs that are first in the given sequences, and returns their queues.
     pub async fn unblock_sequences(&self, sequences: &[Vec<u8>]) -> Result<Vec<String>, StoreError> {
         let sql = match self.database.dialect() {
-            Dialect::Postgres => unblock!("SELECT * FROM unnest($1)"),
+            Dialect::Postgres => UNBLOCK,
             Dialect::Sqlite => {
                 "SELECT queue FROM outpost_jobs WHERE stream = $1 AND length(stream) > 0 AND expires_ms = 0 \
                  ORDER BY number LIMIT 1"
             }
         };
-        self.unblock(sql, vec![StoreValue::array(sequences, Vec::as_slice)]).await
+        let values = vec![StoreValue::array(sequences, Vec::as_slice)];
+        let [rows] = self.transact(SqlTransaction::default().write(sql, values)).await?;
+        rows.into_iter().map(|mut row| row.text()).collect()
     }
 
-    /// Like [`NodeStore::unblock_sequences`], but for all of them. This reads every job that is in a sequence.
+    /// Like [`NodeStore::unblock_sequences`], but for all of them, a chunk at a time.
     pub async fn unblock_all_sequences(&self) -> Result<Vec<String>, StoreError> {
+        const READ: &str = "SELECT stream FROM outpost_jobs WHERE stream > $1 AND length(stream) > 0 AND expires_ms = 0 \
+                            ORDER BY stream LIMIT $2";
         if self.database.dialect() == Dialect::Sqlite {
             return Ok(Vec::new());
         }
-        let sql = unblock!("SELECT DISTINCT stream FROM outpost_jobs WHERE length(stream) > 0 AND expires_ms = 0");
-        self.unblock(sql, Vec::new()).await
-    }
-
-    async fn unblock(&self, sql: &'static str, values: Vec<StoreValue>) -> Result<Vec<String>, StoreError> {
-        let [rows] = self.transact(SqlTransaction::default().write(sql, values)).await?;
-        rows.into_iter().map(|mut row| row.text()).collect()
+        let mut queues = BTreeSet::new();
+        let mut after = Vec::new();
+        loop {
+            let values = vec![after.as_slice().into(), (UNBLOCK_CHUNK as i64).into()];
+            let [rows] = self.transact(SqlTransaction::default().read(READ, values)).await?;
+            let is_last = rows.len() < UNBLOCK_CHUNK;
+            let mut sequences = rows.into_iter().map(|mut row| row.bytes()).collect::<Result<Vec<_>, _>>()?;
+            sequences.dedup();
+            queues.extend(self.unblock_sequences(&sequences).await?);
+            match sequences.pop() {
+                Some(last) if !is_last => after = last,
+                _ => return Ok(Vec::from_iter(queues)),
+            }
+        }
     }
 
     /// Returns the ID of the first unfinished job in a sequence.
