@@ -2,9 +2,10 @@
 
 use std::{fs, time::Duration};
 
+use futures_util::{FutureExt as _, future::join};
 use outpost::{App, BoxError, Call, Db, JobQueue, Module};
 use outpost_proto::admin::v1::ChangeJobRequest;
-use outpost_testkit::{Setup, TestCluster};
+use outpost_testkit::{Setup, TestCluster, until};
 use outpost_tests::{authority::Authority, cluster::nodes, postgres::Postgres};
 use sqlx::{
     AssertSqlSafe, ConnectOptions as _, Connection as _, Row as _,
@@ -17,15 +18,30 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::fixture::{probe, session, taken, wait_for_blocked, wait_for_rows};
+use crate::fixture::{INATTENTIVE, probe, session, taken, wait_for_blocked, wait_for_rows};
 
 const LOCK: &str = "SELECT pg_advisory_lock(1)";
 const BLOCKED_QUERY: &str = "SELECT pg_advisory_xact_lock(1)";
 /// A table whose rows wait for [`LOCK`].
 const SLOW_TABLE: &str =
     "SET ROLE shop; CREATE TABLE effects (id int CHECK (pg_advisory_xact_lock(1)::text IS NOT NULL))";
-/// A server with this setting doesn't notice that a client has gone, like PostgreSQL 13.
-const INATTENTIVE: &str = "client_connection_check_interval = 10min";
+
+/// Runs a test on a direct connection, and on one through the tunnel.
+macro_rules! on_both_routes {
+    ($test:ident) => {
+        mod $test {
+            #[tokio::test]
+            async fn direct() {
+                super::$test(super::Postgres::database().await).await;
+            }
+
+            #[tokio::test]
+            async fn tunnel() {
+                super::$test(super::Postgres::with(super::INATTENTIVE).await).await;
+            }
+        }
+    };
+}
 
 /// Runs the SQL that it is given.
 #[derive(Debug, Clone, outpost::Dependencies)]
@@ -55,6 +71,14 @@ impl Queries {
         let mut transaction = self.db.pool().begin().await?;
         sqlx::query(AssertSqlSafe(sql)).execute(&mut *transaction).await?;
         Ok(transaction.commit().await?)
+    }
+
+    /// Drops a `COPY` as soon as it has been sent.
+    pub async fn give_up(&self) -> outpost::Result<()> {
+        let mut connection = self.db.acquire().await?;
+        let export = connection.copy_out_raw("COPY (INSERT INTO effects VALUES (1) RETURNING id) TO STDOUT");
+        assert!(export.now_or_never().is_none());
+        Ok(())
     }
 
     pub async fn import(&self, rows: usize) -> outpost::Result<()> {
@@ -164,9 +188,8 @@ async fn end_of_an_attempt_cancels_its_query_behind_a_pooler_that_sets_our_param
     cancel(&database, &author, QueriesCall::on_pool(BLOCKED_QUERY.to_owned()).untyped()).await;
 }
 
-#[tokio::test]
-async fn copy_that_the_application_drops_is_cancelled() {
-    let database = Postgres::database().await;
+on_both_routes!(copy_that_the_application_drops_is_cancelled);
+async fn copy_that_the_application_drops_is_cancelled(database: Postgres) {
     database.sql(SLOW_TABLE).await;
     let (_cluster, author) = start(nodes(1), &database.url(), shop).await;
     let _lock = session(&database, LOCK).await;
@@ -179,16 +202,30 @@ async fn copy_that_the_application_drops_is_cancelled() {
     wait_for_blocked(&database, 0).await;
 }
 
+on_both_routes!(copy_that_a_job_drops_at_once_is_cancelled);
+async fn copy_that_a_job_drops_at_once_is_cancelled(database: Postgres) {
+    database.sql(SLOW_TABLE).await;
+    let (cluster, author) = start(nodes(1), &database.url(), shop).await;
+    let _lock = session(&database, LOCK).await;
+    author.jobs.enqueue(QueriesCall::give_up()).await.unwrap();
+    cluster.wait_idle().await;
+    let is_released =
+        async || (author.db.size() as usize == author.db.num_idle()).then_some(()).ok_or_else(String::new);
+    until("the pool to release the connection", is_released).await;
+    wait_for_blocked(&database, 0).await;
+}
+
 async fn drop_when_blocked(database: &Postgres, statement: impl Future) {
     tokio::select! {
         _ = statement => panic!("the statement should wait for the lock"),
-        () = wait_for_blocked(database, 1) => {}
+        // On a direct connection, the pool only checks for the `COPY` of a call without a deadline after 10 ms.
+        _ = join(wait_for_blocked(database, 1), sleep(Duration::from_millis(10))) => {}
     }
 }
 
 #[tokio::test]
-async fn copy_that_fills_the_sockets_is_cancelled_if_the_server_accepts_no_more_sessions() {
-    let database = Postgres::database().await;
+async fn tunnel_cancels_a_stalled_copy_although_the_server_accepts_no_more_sessions() {
+    let database = Postgres::with(INATTENTIVE).await;
     database.sql(SLOW_TABLE).await;
     let (_cluster, author) = start(nodes(1), &database.url(), shop).await;
     let _lock = session(&database, LOCK).await;
@@ -202,9 +239,8 @@ async fn copy_that_fills_the_sockets_is_cancelled_if_the_server_accepts_no_more_
     wait_for_blocked(&database, 0).await;
 }
 
-#[tokio::test]
-async fn next_query_does_not_get_the_response_of_a_dropped_copy() {
-    let database = Postgres::database().await;
+on_both_routes!(next_query_does_not_get_the_response_of_a_dropped_copy);
+async fn next_query_does_not_get_the_response_of_a_dropped_copy(database: Postgres) {
     database.sql(SLOW_TABLE).await;
     let (_cluster, author) = start(nodes(1).set("sql.max_connections", "2"), &database.url(), shop).await;
     let _other = author.db.acquire().await.unwrap();
@@ -219,9 +255,8 @@ async fn next_query_does_not_get_the_response_of_a_dropped_copy() {
     assert_eq!(raw_sql("SELECT id FROM effects").fetch_all(&author.db).await.unwrap().len(), 1);
 }
 
-#[tokio::test]
-async fn connection_is_kept_after_a_complete_copy() {
-    let database = Postgres::database().await;
+on_both_routes!(connection_is_kept_after_a_complete_copy);
+async fn connection_is_kept_after_a_complete_copy(database: Postgres) {
     database.sql(SLOW_TABLE).await;
     let (_cluster, author) = start(nodes(1).set("sql.max_connections", "2"), &database.url(), shop).await;
     let _other = author.db.acquire().await.unwrap();

@@ -9,6 +9,9 @@ use outpost_tests::{
 use sqlx::{Connection as _, PgConnection};
 use tokio::sync::watch;
 
+/// A server with this setting doesn't notice that a client has gone, like PostgreSQL 13, so the pool uses the tunnel.
+pub(crate) const INATTENTIVE: &str = "client_connection_check_interval = 10min";
+
 /// Adds a module on every node, and returns the factory parameter of the one that has started last.
 pub(crate) fn probe<P: Parameter + Sync + 'static>(
     name: &'static str,

@@ -8,7 +8,7 @@ use outpost_tests::{cluster::nodes, postgres::Postgres};
 use sqlx::{ConnectOptions as _, Connection as _, PgConnection, postgres::PgPoolOptions, query_scalar, raw_sql};
 use tokio::time::timeout;
 
-use crate::fixture::{probe, session, taken, wait_for_blocked, wait_for_rows};
+use crate::fixture::{INATTENTIVE, probe, session, taken, wait_for_blocked, wait_for_rows};
 
 #[derive(Debug, Clone, outpost::Dependencies)]
 struct Site {
@@ -31,7 +31,7 @@ async fn send(connection: &mut PgConnection, size: i32) {
 
 #[tokio::test]
 async fn large_parameter_reaches_an_unnamed_statement() {
-    let database = Postgres::database().await;
+    let database = Postgres::with(INATTENTIVE).await;
     let (_cluster, db) = start(&database).await;
     for size in [3_000, 10, 5_000_000] {
         send(&mut db.acquire().await.unwrap(), size).await;
@@ -40,7 +40,7 @@ async fn large_parameter_reaches_an_unnamed_statement() {
 
 #[tokio::test]
 async fn large_parameter_does_not_wait_for_unread_notifications() {
-    let database = Postgres::database().await;
+    let database = Postgres::with(INATTENTIVE).await;
     let (_cluster, db) = start(&database).await;
     let mut connection = db.acquire().await.unwrap();
     let query = || query_scalar::<_, i32>("SELECT length($1)").bind("x".repeat(1_000_000));
@@ -58,7 +58,7 @@ async fn large_parameter_does_not_wait_for_unread_notifications() {
 
 #[tokio::test]
 async fn error_that_ends_an_idle_session_reaches_its_next_query() {
-    let database = Postgres::database().await;
+    let database = Postgres::with(INATTENTIVE).await;
     let (_cluster, db) = start(&database).await;
     let mut connection = db.acquire().await.unwrap();
     raw_sql("BEGIN; SET LOCAL idle_in_transaction_session_timeout = 1").execute(&mut *connection).await.unwrap();
@@ -70,7 +70,7 @@ async fn error_that_ends_an_idle_session_reaches_its_next_query() {
 
 #[tokio::test]
 async fn ping_waits_for_a_dropped_query_that_starts_with_a_comment() {
-    let database = Postgres::database().await;
+    let database = Postgres::with(INATTENTIVE).await;
     let (_cluster, db) = start(&database).await;
     let mut connection = db.connect_options().connect().await.unwrap();
     let lock = session(&database, "SELECT pg_advisory_lock(1)").await;
@@ -84,7 +84,7 @@ async fn ping_waits_for_a_dropped_query_that_starts_with_a_comment() {
 
 #[tokio::test]
 async fn query_in_the_tunnel_waits_for_a_server_that_is_restarting() {
-    let mut database = Postgres::start().await;
+    let mut database = Postgres::with(INATTENTIVE).await;
     let (_cluster, db) = start(&database).await;
     let pool = PgPoolOptions::new().connect_lazy_with((*db.connect_options()).clone());
     database.crash();
@@ -96,7 +96,7 @@ async fn query_in_the_tunnel_waits_for_a_server_that_is_restarting() {
 
 #[tokio::test]
 async fn url_of_the_tunnel_does_not_lead_to_the_server_without_tls() {
-    let database = Postgres::database().await;
+    let database = Postgres::with(INATTENTIVE).await;
     let (_cluster, db) = start(&database).await;
     let url = db.connect_options().to_url_lossy();
     assert!(!url.as_str().contains("127.0.0.1"), "{url}");

@@ -31,16 +31,6 @@ pub struct LocatedPrimary {
     sentinel: PgSession,
 }
 
-impl LocatedPrimary {
-    /// Returns the name of the host or the directory of the socket, for use in messages.
-    pub fn host(&self) -> String {
-        match &self.address {
-            PgAddress::Tcp { name, .. } => name.clone(),
-            PgAddress::Unix { dir, .. } => dir.display().to_string(),
-        }
-    }
-}
-
 impl PrimaryFollower {
     pub(crate) fn new(primary: &Arc<Primary>) -> Self {
         Self(Arc::clone(primary))
@@ -101,7 +91,17 @@ impl PrimaryFollower {
         Ok(is_cut_off)
     }
 
-    /// Returns the URL and the directory of a Unix socket that leads to `primary`, with the current password.
+    /// Returns a URL for sqlx that has a single address, and the current contents of the password file.
+    pub async fn url(&self, primary: &LocatedPrimary) -> Result<Secret, StoreError> {
+        Ok(self.0.server().sqlx_url(&primary.address).await?)
+    }
+
+    /// Returns `true` if [`Self::url`] would be less secure than the store's connections.
+    pub fn is_stricter_than_sqlx(&self, primary: &LocatedPrimary) -> bool {
+        matches!(primary.address, PgAddress::Tcp { .. }) && self.0.server().is_stricter_than_sqlx()
+    }
+
+    /// Returns the URL and the directory of a Unix socket that leads to `primary`.
     ///
     /// Its connections are as secure as the store's, and closing one cancels its query. The URL has no TLS, so it must not
     /// name the server: the application can obtain it from its pool.
@@ -112,10 +112,10 @@ impl PrimaryFollower {
         let tunnel = tunnel
             .map_err(|error| StoreError::Unavailable(format!("failed to open a local socket for the pool: {error}")))?;
         let (dir, port) = tunnel.lead_to(&primary.address);
-        Ok((server.sqlx_url(dir, port).await?, dir))
+        Ok((server.sqlx_url(&PgAddress::Unix { dir: dir.to_owned(), port }).await?, dir))
     }
 
-    /// Returns `true` if a connection that returns to the pool may have dropped a `COPY`, and has to run
+    /// Returns `true` if a connection through the tunnel may have dropped a `COPY`, and has to run
     /// [`COPY_CHECK`](crate::COPY_CHECK).
     pub fn needs_copy_check(&self) -> bool {
         self.0.tunnel.get().is_some_and(Tunnel::needs_copy_check)

@@ -1,21 +1,22 @@
 //! Cancels a query on the pool whose future has been dropped, so that a job which has timed out doesn't commit it later.
 //!
-//! Our own pool closes the connection, which passes through the store's tunnel. That then sends a cancel request.
+//! Our own pool closes the connection. A server that watches its clients then cancels the query by itself. For any other
+//! server, and for a pooler, the connection passes through the store's tunnel, which sends a cancel request.
 //!
 //! sqlx has no way to add a hook to the application's own pool. There, `Db` tags the session before each query of a call
 //! that has a deadline, which costs a round trip.
 
 use std::time::Duration;
 
-use outpost_migrate::text::{literal, run, server_error};
-use outpost_postgres::COPY_CHECK;
+use outpost_migrate::text::{describe, literal, run, server_error};
+use outpost_postgres::{COPY_CHECK, DEAD_END_PORT, PrimaryFollower};
 use sqlx::{
     ConnectOptions as _, Connection as _, PgConnection, PgPool, Postgres, Row as _, pool::PoolConnection,
     postgres::PgConnectOptions,
 };
 use tokio::{runtime::Handle, time::timeout};
 
-use crate::session_tag::{SessionTag, Signal};
+use crate::session_tag::{Backend, SessionTag, Signal};
 
 /// How long a query can continue after its future has been dropped. It may commit in that time.
 const ABANDONED_QUERY_TIMEOUT: Duration = Duration::from_millis(50);
@@ -23,10 +24,19 @@ const ABANDONED_QUERY_TIMEOUT: Duration = Duration::from_millis(50);
 const ROUND_TRIP_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a connection has to get its name back.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Makes the server cancel a query by itself if this process is killed.
+/// Makes the server notice a closed connection during a query, and cancel that.
 const WATCH_CLIENT: &str = "SELECT set_config('client_connection_check_interval', '50ms', false) \
     WHERE current_setting('client_connection_check_interval', true)::interval NOT BETWEEN '1ms' AND '50ms'";
+/// Returns a row if [`WATCH_CLIENT`] has worked, and the session is ours alone.
+///
+/// A pooler applies its client's name with `SET`, so that isn't the one that the session has begun with. If a session has
+/// begun with a longer interval, its first check is still that far away.
+const IS_WATCHED: &str = "SELECT FROM pg_settings WHERE name = 'application_name' AND reset_val = 'outpost probe' AND ( \
+        SELECT setting::int BETWEEN 1 AND 50 AND reset_val::int <= 50 FROM pg_settings \
+        WHERE name = 'client_connection_check_interval' \
+    )";
 
 /// Prepares a new connection of our own pool.
 pub(crate) async fn watch_client(connection: &mut PgConnection) -> sqlx::Result<()> {
@@ -37,23 +47,67 @@ pub(crate) async fn watch_client(connection: &mut PgConnection) -> sqlx::Result<
     }
 }
 
+/// Returns `true` if the server is known to cancel the query of a connection that our own pool closes.
+pub(crate) async fn is_watched(options: PgConnectOptions) -> bool {
+    let probe = async {
+        let mut connection = options.application_name("outpost probe").connect().await?;
+        watch_client(&mut connection).await?;
+        let rows = run(&mut connection, IS_WATCHED).await?;
+        connection.close().await.map(|()| !rows.is_empty())
+    };
+    let error = match timeout(PROBE_TIMEOUT, probe).await {
+        Ok(Ok(is_watched)) => return is_watched,
+        Ok(Err(error)) => describe(&error),
+        Err(_) => "the server does not respond".to_owned(),
+    };
+    tracing::warn!(error, "failed to check whether the server cancels abandoned queries, so the pool uses the tunnel");
+    false
+}
+
+/// Returns `false` if a direct connection that has returned to our own pool must be closed.
+pub(crate) async fn release_direct(
+    connection: &mut PgConnection,
+    backend: Backend,
+    needs_check: bool,
+    options: &PgConnectOptions,
+) -> sqlx::Result<bool> {
+    let had_unsent_bytes = connection.should_flush();
+    if finish_query(connection).await? {
+        if !needs_check || check_copy(connection).await {
+            return Ok(true);
+        }
+    } else if !had_unsent_bytes {
+        return Ok(false);
+    }
+    // The server would only see the end of the connection after all the data of a `COPY`.
+    backend.end_copy(options).await;
+    Ok(false)
+}
+
+/// Like [`release_direct`], but for a connection through the tunnel, which cancels the query of one that is dropped.
+pub(crate) async fn release_tunneled(
+    connection: &mut PgConnection,
+    follower: &PrimaryFollower,
+    options: &PgConnectOptions,
+) -> sqlx::Result<bool> {
+    if finish_query(connection).await? && (!follower.needs_copy_check() || check_copy(connection).await) {
+        return Ok(true);
+    }
+    // The pool would first send the connection's remaining bytes, so we give it another one to close.
+    *connection = options.clone().port(DEAD_END_PORT).connect().await?;
+    Ok(false)
+}
+
 /// Returns `false` if a connection has dropped a `COPY`, which sqlx 0.9 doesn't count as pending.
 ///
-/// If that is still running, the tunnel cancels it and closes the connection. If it has ended, sqlx takes its response for
-/// that of our query, and would be one response behind from then on.
-pub(crate) async fn check_copy(connection: &mut PgConnection) -> bool {
+/// If that has ended, sqlx takes its response for that of our query, and would be one response behind from then on.
+async fn check_copy(connection: &mut PgConnection) -> bool {
     let Ok(Ok(rows)) = timeout(ROUND_TRIP_TIMEOUT, run(connection, COPY_CHECK)).await else { return false };
     rows.first().is_some_and(|row| row.try_get("outpost_copy_check").unwrap_or(false))
 }
 
-/// Drops a connection without sending its remaining bytes, and gives the pool one to the tunnel's dead end to close instead.
-pub(crate) async fn abort(connection: &mut PgConnection, dead_end: &PgConnectOptions) -> sqlx::Result<()> {
-    *connection = dead_end.connect().await?;
-    Ok(())
-}
-
 /// Waits for the query of a connection that has been released. Returns `false` if that has to be cancelled.
-pub(crate) async fn finish_query(connection: &mut PgConnection) -> sqlx::Result<bool> {
+async fn finish_query(connection: &mut PgConnection) -> sqlx::Result<bool> {
     // sqlx queues a rollback without sending it.
     let limit = if connection.should_flush() { ROUND_TRIP_TIMEOUT } else { ABANDONED_QUERY_TIMEOUT };
     // Unlike a ping, this costs no round trip if nothing is pending.

@@ -28,6 +28,7 @@ mod delivery;
 mod error;
 mod failover;
 mod idempotency;
+mod loans;
 pub mod method;
 mod migrations;
 mod permits;

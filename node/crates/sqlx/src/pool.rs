@@ -8,9 +8,10 @@ use std::{
     time::Duration,
 };
 
+use outpost_call::context::deadline;
 use outpost_core::config::Secret;
 use outpost_migrate::text::{describe, location};
-use outpost_postgres::{DEAD_END_PORT, LocatedPrimary, PrimaryFollower};
+use outpost_postgres::{LocatedPrimary, PrimaryFollower};
 use parking_lot::Mutex;
 use sqlx::{
     ConnectOptions as _, Connection as _, PgConnection, PgPool,
@@ -20,9 +21,11 @@ use sqlx::{
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    cancellation::{abort, check_copy, finish_query, watch_client},
+    cancellation::{is_watched, release_direct, release_tunneled, watch_client},
     error::DatabaseError,
+    loans::{self, Loans},
     permits::DeliveryPermits,
+    session_tag::Backend,
 };
 
 /// How long a health check waits for a connection.
@@ -30,7 +33,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a connection is trusted after sqlx has tested it on its return to the pool, as in HikariCP.
 const TRUSTED_FOR: Duration = Duration::from_millis(500);
-/// sqlx's default. If it enforced this itself, it would close a connection without calling our hook.
+/// sqlx's default. If it enforced this itself, it would close a returning connection without calling our hook.
 const MAX_LIFETIME: Duration = Duration::from_secs(30 * 60);
 
 /// A pool, and those that have replaced it.
@@ -92,6 +95,15 @@ struct PrimaryState {
     /// Connections that were opened before this time may lead to a former primary.
     replaced_at: Mutex<Option<Instant>>,
     is_used: AtomicBool,
+    /// How new connections reach the primary. This is `None` until a pool first needs it.
+    route: Mutex<Option<Route>>,
+    loans: Mutex<Loans>,
+}
+
+#[derive(Debug, Clone)]
+struct Route {
+    options: Arc<PgConnectOptions>,
+    is_tunneled: bool,
 }
 
 /// Notices failovers, and keeps the pools that Outpost has opened pointed at the primary.
@@ -103,18 +115,32 @@ pub(crate) struct PoolTarget {
     /// Whether the primary is being looked for.
     is_lost: bool,
     has_failed_over: bool,
+    /// Whether a direct connection to `primary` would be less secure, or would leave its query running when it is closed.
+    /// This is `None` until the pool first needs it.
+    needs_tunnel: Option<bool>,
 }
 
 impl PrimaryState {
     fn is_stale(&self, connection: &PoolConnectionMetadata) -> bool {
-        let replaced_at = *self.replaced_at.lock();
-        connection.age > MAX_LIFETIME || replaced_at.is_some_and(|replaced_at| connection.age >= replaced_at.elapsed())
+        self.replaced_at.lock().is_some_and(|replaced_at| connection.age >= replaced_at.elapsed())
+    }
+
+    async fn set_up(&self, connection: &mut PgConnection) -> sqlx::Result<()> {
+        watch_client(connection).await?;
+        let is_direct = self.route.lock().as_ref().is_some_and(|route| !route.is_tunneled);
+        if is_direct {
+            let backend = Backend::of(connection).await?;
+            self.loans.lock().add(loans::now(), backend);
+        }
+        Ok(())
     }
 
     async fn check(&self, connection: &mut PgConnection, metadata: PoolConnectionMetadata) -> sqlx::Result<bool> {
-        if self.is_stale(&metadata) {
+        let now = loans::now();
+        if self.is_stale(&metadata) || metadata.age > MAX_LIFETIME {
             return Ok(false);
         }
+        self.loans.lock().lend(now - metadata.age, now, deadline::remaining().is_some());
         self.is_used.store(true, Relaxed);
         if metadata.idle_for < TRUSTED_FOR {
             return Ok(true);
@@ -128,26 +154,37 @@ impl PrimaryState {
     }
 
     /// Returns `false` if a connection that has returned to the pool must be closed, which cancels its statement.
-    async fn is_reusable(&self, connection: &mut PgConnection, metadata: PoolConnectionMetadata) -> sqlx::Result<bool> {
-        if self.is_stale(&metadata) || !finish_query(connection).await? {
-            return Ok(false);
+    async fn release(&self, connection: &mut PgConnection, metadata: PoolConnectionMetadata) -> sqlx::Result<bool> {
+        let now = loans::now();
+        let route = self.route.lock().clone();
+        let Some(route) = route.filter(|_| !self.is_stale(&metadata)) else { return Ok(false) };
+        if route.is_tunneled {
+            return release_tunneled(connection, &self.follower, &route.options).await;
         }
-        Ok(!self.follower.needs_copy_check() || check_copy(connection).await)
+        let found = self.loans.lock().find(now - metadata.age, now);
+        let Some((backend, needs_check)) = found else { return Ok(false) };
+        release_direct(connection, backend, needs_check, &route.options).await
     }
 }
 
 impl PoolTarget {
     pub(crate) async fn locate(follower: PrimaryFollower) -> Result<Self, DatabaseError> {
         let primary = follower.locate().await?;
-        let state = Arc::new(PrimaryState { follower, replaced_at: Mutex::default(), is_used: AtomicBool::new(false) });
-        Ok(Self { state, primary, is_lost: false, has_failed_over: false })
+        let state = Arc::new(PrimaryState {
+            follower,
+            replaced_at: Mutex::default(),
+            is_used: AtomicBool::new(false),
+            route: Mutex::default(),
+            loans: Mutex::default(),
+        });
+        Ok(Self { state, primary, is_lost: false, has_failed_over: false, needs_tunnel: None })
     }
 
     /// Returns a pool that connects to the primary on demand.
     pub(crate) async fn open_pool(&mut self, max_connections: u32) -> Result<PgPool, DatabaseError> {
         let options = self.connect_options().await?;
         let state = Arc::clone(&self.state);
-        let dead_end = Arc::new(options.clone().port(DEAD_END_PORT));
+        let on_connect = Arc::clone(&state);
         let on_acquire = Arc::clone(&state);
         let pool = PgPoolOptions::new()
             .max_connections(max_connections)
@@ -157,16 +194,13 @@ impl PoolTarget {
                 let state = Arc::clone(&on_acquire);
                 Box::pin(async move { state.check(connection, metadata).await })
             })
-            .after_connect(|connection, _| Box::pin(watch_client(connection)))
+            .after_connect(move |connection, _| {
+                let state = Arc::clone(&on_connect);
+                Box::pin(async move { state.set_up(connection).await })
+            })
             .after_release(move |connection, metadata| {
                 let state = Arc::clone(&state);
-                let dead_end = Arc::clone(&dead_end);
-                Box::pin(async move {
-                    if state.is_reusable(connection, metadata).await? {
-                        return Ok(true);
-                    }
-                    abort(connection, &dead_end).await.map(|()| false)
-                })
+                Box::pin(async move { state.release(connection, metadata).await })
             })
             .connect_lazy_with(options);
         Ok(pool)
@@ -178,6 +212,7 @@ impl PoolTarget {
             let found = follower.locate().await?;
             self.has_failed_over |= follower.is_cut_off(&self.primary, &found).await?;
             self.primary = found;
+            self.needs_tunnel = None;
             self.is_lost = false;
         }
         Ok(follower.keep_sentinel(&mut self.primary).await?)
@@ -185,9 +220,20 @@ impl PoolTarget {
 
     async fn connect_options(&mut self) -> Result<PgConnectOptions, DatabaseError> {
         self.find_primary().await?;
-        let (url, dir) = self.state.follower.tunnel(&self.primary).await?;
-        // The host is only for messages.
-        Ok(parse(&url)?.socket(dir).host(&self.primary.host()))
+        let follower = &self.state.follower;
+        let mut options = parse(&follower.url(&self.primary).await?)?;
+        let is_tunneled = match self.needs_tunnel {
+            Some(needs_tunnel) => needs_tunnel,
+            None => follower.is_stricter_than_sqlx(&self.primary) || !is_watched(options.clone()).await,
+        };
+        self.needs_tunnel = Some(is_tunneled);
+        if is_tunneled {
+            // The host is only for messages.
+            let (url, dir) = follower.tunnel(&self.primary).await?;
+            options = parse(&url)?.socket(dir).host(options.get_host());
+        }
+        *self.state.route.lock() = Some(Route { options: Arc::new(options.clone()), is_tunneled });
+        Ok(options)
     }
 
     /// Passes the current options to `apply`, and retires the open connections if the primary may have changed.

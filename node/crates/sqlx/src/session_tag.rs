@@ -1,11 +1,12 @@
 //! Cancels the statement of a session or ends its transaction, for which sqlx has no method.
 //!
-//! We find the session by an `application_name` that no other has. That also works behind a pooler.
+//! We find the session by an `application_name` that no other has. That also works behind a pooler. The session of a
+//! direct connection can be found by its process ID instead.
 
 use std::{sync::Arc, time::Duration};
 
 use outpost_migrate::text::{literal, run};
-use sqlx::{ConnectOptions as _, Connection as _, postgres::PgConnectOptions};
+use sqlx::{ConnectOptions as _, Connection as _, PgConnection, Row as _, postgres::PgConnectOptions};
 use tokio::time::timeout;
 
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,15 +40,7 @@ impl SessionTag {
 
     /// Sends signals to the session, and logs it if that fails.
     pub(crate) async fn interrupt(&self, signals: &[Signal]) {
-        match timeout(CANCEL_TIMEOUT, self.send(signals)).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "failed to cancel an abandoned query"),
-            Err(_) => tracing::warn!("failed to cancel an abandoned query, because the server does not respond"),
-        }
-    }
-
-    async fn send(&self, signals: &[Signal]) -> Result<(), sqlx::Error> {
-        let mut script = "BEGIN; SET LOCAL ROLE NONE;".to_owned();
+        let mut script = String::new();
         for signal in signals {
             let (function, state) = match signal {
                 Signal::CancelStatement => ("pg_cancel_backend", "NOT LIKE 'idle%'"),
@@ -58,9 +51,47 @@ impl SessionTag {
                 self.id
             );
         }
+        send(&self.options, &script).await;
+    }
+}
+
+/// The server's process for a direct connection.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct Backend {
+    pub(crate) pid: i32,
+    /// A Unix time of the server at which the process existed, since a later one can get the same ID.
+    pub(crate) seen_at: f64,
+}
+
+impl Backend {
+    pub(crate) async fn of(connection: &mut PgConnection) -> sqlx::Result<Self> {
+        let rows = run(connection, "SELECT pg_backend_pid(), date_part('epoch', now())").await?;
+        let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
+        Ok(Self { pid: row.try_get(0)?, seen_at: row.try_get(1)? })
+    }
+
+    /// Ends the session if it is running a `COPY`, and logs it if that fails.
+    pub(crate) async fn end_copy(self, options: &PgConnectOptions) {
+        let Self { pid, seen_at } = self;
+        let script = format!(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+             WHERE pid = {pid} AND backend_start <= to_timestamp({seen_at}) \
+                 AND state = 'active' AND query ILIKE '%copy%';"
+        );
+        send(options, &script).await;
+    }
+}
+
+async fn send(options: &PgConnectOptions, script: &str) {
+    let send = async {
         // The pool may have no connection to spare.
-        let mut connection = self.options.connect().await?;
-        run(&mut connection, &(script + "COMMIT")).await?;
+        let mut connection = options.connect().await?;
+        run(&mut connection, &format!("BEGIN; SET LOCAL ROLE NONE; {script} COMMIT")).await?;
         connection.close().await
+    };
+    match timeout(CANCEL_TIMEOUT, send).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => tracing::warn!(%error, "failed to cancel an abandoned query"),
+        Err(_) => tracing::warn!("failed to cancel an abandoned query, because the server does not respond"),
     }
 }

@@ -56,6 +56,13 @@ impl Socket for UnixStream {
 pub(crate) struct TrustedCertificate(Mutex<Option<CertificateDer<'static>>>);
 
 impl PgServer {
+    /// Returns `true` if sqlx would accept a server that the store refuses.
+    pub(crate) fn is_stricter_than_sqlx(&self) -> bool {
+        let tls = &self.url.tls;
+        let is_stricter = tls.root_file.is_some() || tls.disables_tls12 || self.needs_channel_binding();
+        tls.mode != TlsMode::Disable && is_stricter
+    }
+
     fn needs_channel_binding(&self) -> bool {
         self.url.config.get_channel_binding() == ChannelBinding::Require
     }
