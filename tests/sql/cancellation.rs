@@ -1,8 +1,8 @@
 //! Tests that the end of an attempt cancels its queries, whichever way it got a connection.
 
-use std::{fs, time::Duration};
+use std::{fs, process::Command, time::Duration};
 
-use futures_util::{FutureExt as _, future::join};
+use futures_util::{FutureExt as _, StreamExt as _};
 use outpost::{App, BoxError, Call, Db, JobQueue, Module};
 use outpost_proto::admin::v1::ChangeJobRequest;
 use outpost_testkit::{Setup, TestCluster, until};
@@ -209,17 +209,19 @@ async fn copy_that_a_job_drops_at_once_is_cancelled(database: Postgres) {
     let _lock = session(&database, LOCK).await;
     author.jobs.enqueue(QueriesCall::give_up()).await.unwrap();
     cluster.wait_idle().await;
-    let is_released =
-        async || (author.db.size() as usize == author.db.num_idle()).then_some(()).ok_or_else(String::new);
-    until("the pool to release the connection", is_released).await;
+    until_released(&author.db).await;
     wait_for_blocked(&database, 0).await;
+}
+
+async fn until_released(db: &Db) {
+    let is_released = async || (db.size() as usize == db.num_idle()).then_some(()).ok_or_else(String::new);
+    until("the pool to release its connections", is_released).await;
 }
 
 async fn drop_when_blocked(database: &Postgres, statement: impl Future) {
     tokio::select! {
         _ = statement => panic!("the statement should wait for the lock"),
-        // On a direct connection, the pool only checks for the `COPY` of a call without a deadline after 10 ms.
-        _ = join(wait_for_blocked(database, 1), sleep(Duration::from_millis(10))) => {}
+        () = wait_for_blocked(database, 1) => {}
     }
 }
 
@@ -253,6 +255,50 @@ async fn next_query_does_not_get_the_response_of_a_dropped_copy(database: Postgr
     wait_for_rows(&database, "SELECT id FROM effects", &["1"]).await;
     drop(connection);
     assert_eq!(raw_sql("SELECT id FROM effects").fetch_all(&author.db).await.unwrap().len(), 1);
+}
+
+on_both_routes!(next_query_does_not_get_the_response_of_a_partly_read_export);
+async fn next_query_does_not_get_the_response_of_a_partly_read_export(database: Postgres) {
+    let (_cluster, author) = start(nodes(1).set("sql.max_connections", "2"), &database.url(), shop).await;
+    let _other = author.db.acquire().await.unwrap();
+    for in_transaction in [false, true].repeat(5) {
+        assert_eq!(raw_sql("SELECT; SELECT").fetch_all(&author.db).await.unwrap().len(), 2);
+        let export = "COPY (VALUES (1), (2)) TO STDOUT";
+        if in_transaction {
+            let mut tx = author.db.begin().await.unwrap();
+            tx.copy_out_raw(export).await.unwrap().next().await.unwrap().unwrap();
+            assert!(tx.commit().await.is_err(), "the commit cannot know its outcome");
+        } else {
+            author.db.copy_out_raw(export).await.unwrap().next().await.unwrap().unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn query_that_a_stalled_server_has_not_begun_is_not_run_later() {
+    let database = Postgres::database().await;
+    database.sql(SLOW_TABLE).await;
+    let (_cluster, author) = start(nodes(1), &database.url(), shop).await;
+    let mut connection = author.db.acquire().await.unwrap();
+    let pid: i32 = sqlx::query_scalar("SELECT pg_backend_pid()").fetch_one(&mut *connection).await.unwrap();
+    let signal = |name| assert!(Command::new("kill").args([name, &pid.to_string()]).status().unwrap().success());
+    signal("-STOP");
+    let insert = raw_sql("INSERT INTO effects VALUES (1)").execute(&mut *connection);
+    timeout(Duration::from_millis(100), insert).await.unwrap_err();
+    drop(connection);
+    until_released(&author.db).await;
+    signal("-CONT");
+    wait_for_rows(&database, &format!("SELECT count(*) FROM pg_stat_activity WHERE pid = {pid}"), &["0"]).await;
+    assert_eq!(database.sql("SELECT count(*) FROM effects").await, ["0"]);
+}
+
+/// This is what cancels the query of a node that is killed.
+#[tokio::test]
+async fn server_keeps_watching_a_session_that_resets_its_settings() {
+    let database = Postgres::database().await;
+    let (_cluster, author) = start(nodes(1), &database.url(), shop).await;
+    let row = raw_sql("RESET ALL; SHOW client_connection_check_interval").fetch_one(&author.db).await.unwrap();
+    assert_eq!(row.get::<&str, _>(0), "50ms");
 }
 
 on_both_routes!(connection_is_kept_after_a_complete_copy);
@@ -297,6 +343,15 @@ async fn statement_that_waits_in_a_full_pooler_is_not_run_later() {
         sleep(Duration::from_millis(100)).await;
         transaction.commit().await.unwrap();
     }
+    let pool = author.db.options().clone().connect_lazy_with(options);
+    let mut waiting = pool.acquire().await.unwrap();
+    let transaction = other.begin().await.unwrap();
+    let export = format!("COPY (INSERT INTO effects VALUES (1) RETURNING size) TO STDOUT{}", " ".repeat(5_000));
+    assert!(timeout(Duration::from_millis(200), waiting.copy_out_raw(&export)).await.is_err());
+    drop(waiting);
+    until("the pool to close the connection", async || (pool.size() == 0).then_some(()).ok_or_else(String::new)).await;
+    transaction.commit().await.unwrap();
+
     // The pooler serves its clients in order, and the lock waits for their sessions.
     let effects = raw_sql("BEGIN; LOCK effects; SELECT size FROM effects; COMMIT").fetch_all(&mut other).await.unwrap();
     assert_eq!(Vec::from_iter(effects.iter().map(|row| row.get::<i32, _>(0))), [50_000]);
