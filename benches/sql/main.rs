@@ -69,7 +69,8 @@ fn main() -> ExitCode {
     for scenario in scenarios {
         match scenario.as_str() {
             "route" => {
-                runtime(1).block_on(route("one query", "/query", Link::Direct));
+                runtime(1).block_on(route("one query on `&db`", "/db", Link::Direct));
+                runtime(1).block_on(route("one query on the `PgPool`", "/query", Link::Direct));
                 runtime(1).block_on(route("ten queries in a transaction", "/transaction", Link::Direct));
                 runtime(1).block_on(route("1,000 rows", "/rows", Link::Direct));
                 runtime(1).block_on(route("one query, with `sslrootcert`", "/query", Link::Verified));

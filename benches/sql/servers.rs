@@ -30,6 +30,10 @@ async fn query(pool: State<PgPool>) -> web::Result<String> {
     Ok(sqlx::query_scalar(READ_PRODUCT).bind(1).fetch_one(&*pool).await?)
 }
 
+async fn query_on_db(site: State<Site>) -> web::Result<String> {
+    Ok(sqlx::query_scalar(READ_PRODUCT).bind(1).fetch_one(&site.db).await?)
+}
+
 async fn rows(pool: State<PgPool>) -> web::Result<String> {
     let rows: Vec<(i32, String)> =
         sqlx::query_as("SELECT n, repeat('x', 100) FROM generate_series(1, 1000) n").fetch_all(&*pool).await?;
@@ -71,7 +75,7 @@ async fn plain_order(pool: State<PgPool>) -> web::Result<&'static str> {
 pub(crate) fn outpost() -> ExitCode {
     let site = async |site: Site| {
         let router = reads().with_state(site.db.pool().clone());
-        Ok::<_, BoxError>(router.route("/order", post(order)).with_state(site))
+        Ok::<_, BoxError>(router.route("/db", post(query_on_db)).route("/order", post(order)).with_state(site))
     };
     App::new("bench", "1.0.0").add(Module::web("site", site)).add(Module::service("billing", || Billing)).main()
 }
@@ -80,6 +84,6 @@ pub(crate) fn outpost() -> ExitCode {
 pub(crate) async fn plain() -> Result<(), BoxError> {
     let pool = PgPoolOptions::new().max_connections(env::var("POOL")?.parse()?);
     let pool = pool.connect(&env::var("DATABASE_URL")?).await?;
-    let router = reads().route("/order", post(plain_order)).with_state(pool);
+    let router = reads().route("/db", post(query)).route("/order", post(plain_order)).with_state(pool);
     Ok(axum::serve(TcpListener::bind(env::var("LISTEN")?).await?, router).await?)
 }

@@ -281,7 +281,7 @@ async fn query_that_a_stalled_server_has_not_begun_is_not_run_later() {
     let (_cluster, author) = start(nodes(1), &database.url(), shop).await;
     let mut connection = author.db.acquire().await.unwrap();
     let pid: i32 = sqlx::query_scalar("SELECT pg_backend_pid()").fetch_one(&mut *connection).await.unwrap();
-    let signal = |name| assert!(Command::new("kill").args([name, &pid.to_string()]).status().unwrap().success());
+    let signal = |name: &str| assert!(Command::new("kill").args([name, &pid.to_string()]).status().unwrap().success());
     signal("-STOP");
     let insert = raw_sql("INSERT INTO effects VALUES (1)").execute(&mut *connection);
     timeout(Duration::from_millis(100), insert).await.unwrap_err();

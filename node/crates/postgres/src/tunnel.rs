@@ -38,7 +38,8 @@ use crate::server::{PgAddress, PgConnectError, PgServer, ServerStream, TrustedCe
 /// Delay after a failure to accept a connection, such as for lack of file descriptors.
 const ACCEPT_DELAY: Duration = Duration::from_millis(100);
 const CANCEL_RETRY_DELAY: Duration = Duration::from_millis(200);
-const MAX_CANCEL_RETRIES: u32 = 3;
+/// How long a session has to end after its query has been abandoned.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How much a client can still write after its session has ended, so that it gets to read the server's last error.
 const MAX_DISCARDED_SIZE: u64 = 1 << 20;
 
@@ -148,22 +149,24 @@ impl Destination {
 
     /// Cancels the session's query, if it has one, and closes it.
     async fn end_session(&self, relay: Relay<'_>, address: &PgAddress, mut server: ServerStream) {
-        let request = relay.cancel_request();
-        // A pooler ignores the cancel request of a client that has left, so that comes first.
-        if let Some(request) = &request {
-            self.cancel(address, request).await;
-        }
-        let _ = timeout(self.timeout, relay.terminate(&mut server)).await;
-        let Some(request) = &request else { return };
-        // The server ignores a request that arrives between two statements.
-        for _ in 0..MAX_CANCEL_RETRIES {
-            if timeout(CANCEL_RETRY_DELAY, copy(&mut server, &mut sink())).await.is_ok() {
-                return;
+        let Some(request) = relay.cancel_request() else {
+            let _ = timeout(self.timeout, relay.terminate(&mut server)).await;
+            return;
+        };
+        let cancel = async {
+            // A pooler ignores the cancel request of a client that has left, so that comes first.
+            self.cancel(address, &request).await;
+            let _ = timeout(CANCEL_RETRY_DELAY, relay.terminate(&mut server)).await;
+            // The server ignores a request that arrives between two statements.
+            while timeout(CANCEL_RETRY_DELAY, copy(&mut server, &mut sink())).await.is_err() {
+                self.cancel(address, &request).await;
             }
-            self.cancel(address, request).await;
+        };
+        if timeout(CANCEL_TIMEOUT, cancel).await.is_err() {
+            // If the network is down, the query must not reach the server once it is back.
+            server.reset();
+            self.cancel(address, &request).await;
         }
-        // If the network is down, the query must not reach the server once it is back.
-        server.reset();
     }
 
     async fn connect(&self, address: &PgAddress) -> Result<ServerStream, PgConnectError> {

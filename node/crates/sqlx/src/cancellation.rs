@@ -1,7 +1,7 @@
 //! Cancels a query on the pool whose future has been dropped, so that a job which has timed out doesn't commit it later.
 //!
-//! Our own pool closes the connection. A server that watches its clients then cancels the query by itself. For any other
-//! server, and for a pooler, the connection passes through the store's tunnel, which sends a cancel request.
+//! Our own pool drops the connection. If that is a direct one, it then ends the session by its process ID, since the server
+//! only sees the end of a connection after all of its data. Otherwise, the store's tunnel sends a cancel request.
 //!
 //! sqlx has no way to add a hook to the application's own pool. There, `Db` tags the session before each query of a call
 //! that has a deadline, which costs a round trip.
@@ -9,14 +9,14 @@
 use std::time::Duration;
 
 use outpost_migrate::text::{describe, literal, run, server_error};
-use outpost_postgres::{COPY_CHECK, DEAD_END_PORT, PrimaryFollower};
+use outpost_postgres::COPY_CHECK;
 use sqlx::{
     ConnectOptions as _, Connection as _, PgConnection, PgPool, Postgres, Row as _, pool::PoolConnection,
     postgres::PgConnectOptions,
 };
 use tokio::{runtime::Handle, time::timeout};
 
-use crate::session_tag::{Backend, SessionTag, Signal};
+use crate::session_tag::{SessionTag, Signal};
 
 /// How long a query can continue after its future has been dropped. It may commit in that time.
 const ABANDONED_QUERY_TIMEOUT: Duration = Duration::from_millis(50);
@@ -38,7 +38,7 @@ const IS_WATCHED: &str = "SELECT FROM pg_settings WHERE name = 'application_name
         WHERE name = 'client_connection_check_interval' \
     )";
 
-/// Prepares a new connection of our own pool.
+/// Like [`watched`], but for an open connection, whose server or pooler might refuse that option.
 pub(crate) async fn watch_client(connection: &mut PgConnection) -> sqlx::Result<()> {
     match run(connection, WATCH_CLIENT).await {
         // A server on Windows refuses the setting.
@@ -64,38 +64,14 @@ pub(crate) async fn is_watched(options: PgConnectOptions) -> bool {
     false
 }
 
-/// Returns `false` if a direct connection that has returned to our own pool must be closed.
-pub(crate) async fn release_direct(
-    connection: &mut PgConnection,
-    backend: Backend,
-    needs_check: bool,
-    options: &PgConnectOptions,
-) -> sqlx::Result<bool> {
-    let had_unsent_bytes = connection.should_flush();
-    if finish_query(connection).await? {
-        if !needs_check || check_copy(connection).await {
-            return Ok(true);
-        }
-    } else if !had_unsent_bytes {
-        return Ok(false);
-    }
-    // The server would only see the end of the connection after all the data of a `COPY`.
-    backend.end_copy(options).await;
-    Ok(false)
+/// Makes the server watch the direct connections that are opened with `options`, even after a `RESET ALL`.
+pub(crate) fn watched(options: PgConnectOptions) -> PgConnectOptions {
+    options.options([("client_connection_check_interval", "50")])
 }
 
-/// Like [`release_direct`], but for a connection through the tunnel, which cancels the query of one that is dropped.
-pub(crate) async fn release_tunneled(
-    connection: &mut PgConnection,
-    follower: &PrimaryFollower,
-    options: &PgConnectOptions,
-) -> sqlx::Result<bool> {
-    if finish_query(connection).await? && (!follower.needs_copy_check() || check_copy(connection).await) {
-        return Ok(true);
-    }
-    // The pool would first send the connection's remaining bytes, so we give it another one to close.
-    *connection = options.clone().port(DEAD_END_PORT).connect().await?;
-    Ok(false)
+/// Returns `false` if a connection that has returned to our own pool has a statement that must be cancelled.
+pub(crate) async fn is_finished(connection: &mut PgConnection, may_have_copy: bool) -> sqlx::Result<bool> {
+    Ok(finish_query(connection).await? && (!may_have_copy || check_copy(connection).await))
 }
 
 /// Returns `false` if a connection has dropped a `COPY`, which sqlx 0.9 doesn't count as pending.

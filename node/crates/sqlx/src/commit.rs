@@ -62,7 +62,7 @@ impl Commit<'_> {
         self.messages.submit();
         if statements.is_empty() {
             // In a transaction that has failed, `COMMIT` would roll back and report success.
-            return run(self.connection, "SELECT; COMMIT AND CHAIN").await.map(|_| true);
+            return read_flag(self.connection, "SELECT true; COMMIT AND CHAIN").await;
         }
         // Deferred triggers run at the commit, and expect the role that the application has set.
         let script = format!(
@@ -72,7 +72,7 @@ impl Commit<'_> {
              END; {statements} \
              SELECT set_config('role', current_setting('outpost.role'), true); COMMIT AND CHAIN"
         );
-        run(self.connection, &script).await?[0].try_get(0)
+        read_flag(self.connection, &script).await
     }
 
     /// Sends the data, without the messages that have been rolled back. Returns `true` if there are some to store.
@@ -99,5 +99,13 @@ impl Commit<'_> {
                 self.messages.discard(positions);
             }
         }
+    }
+}
+
+/// Runs a script whose first row starts with a boolean. That also shows that the response is the script's own.
+async fn read_flag(connection: &mut PgConnection, script: &str) -> Result<bool, sqlx::Error> {
+    match run(connection, script).await?.first() {
+        Some(row) => row.try_get(0),
+        None => Err(sqlx::Error::Protocol("the outcome of the commit is unknown, because a `COPY` was dropped".into())),
     }
 }

@@ -15,6 +15,7 @@ use sqlx::{
 use crate::{
     batches,
     cancellation::TaggedConnection,
+    loans::Voucher,
     pool::PoolChain,
     tx::{Tx, TxEnvironment},
 };
@@ -105,7 +106,9 @@ impl Db {
     /// Also returns an error if the statement doesn't begin a transaction.
     pub async fn begin_with(&self, statement: impl SqlSafeStr) -> Result<Tx, sqlx::Error> {
         let statement = AssertSqlSafe(format!("{}\n; {}", statement.into_sql_str().as_str(), batches::INITIALIZE));
-        Ok(Tx::new(self.pool().begin_with(statement).await?, Arc::clone(&self.0.environment)))
+        let voucher = Voucher::default();
+        let transaction = voucher.clone().attach(self.pool().begin_with(statement)).await?;
+        Ok(Tx::new(transaction, voucher, Arc::clone(&self.0.environment)))
     }
 
     pub(crate) fn pools(&self) -> &PoolChain {
@@ -173,7 +176,13 @@ impl<'c> Executor<'c> for &Db {
         'c: 'e,
     {
         if !self.needs_tag() {
-            return self.pool().fetch_many(query);
+            let connection = Voucher::signed().attach(self.pool().acquire());
+            return Box::pin(try_stream! {
+                let mut connection = connection.await?;
+                for await item in connection.fetch_many(query) {
+                    yield item?;
+                }
+            });
         }
         let connection = self.clone().tagged_connection();
         Box::pin(try_stream! {
@@ -192,7 +201,7 @@ impl<'c> Executor<'c> for &Db {
         'c: 'e,
     {
         if !self.needs_tag() {
-            return self.pool().fetch_optional(query);
+            return Box::pin(Voucher::signed().attach(self.pool().fetch_optional(query)));
         }
         let connection = self.clone().tagged_connection();
         Box::pin(async move { connection.await?.get_mut().fetch_optional(query).await })

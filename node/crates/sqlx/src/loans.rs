@@ -1,19 +1,49 @@
-//! Remembers the session of each direct connection of the pool, and how that was last lent.
+//! Remembers the session of each direct connection of the pool, and whether its borrower has vouched for it.
 //!
 //! sqlx has no place for such data, and only tells a hook the age of a connection. It starts that clock right after the
 //! connection has been set up, so a connection is identified by the time at which we finished doing so.
 
 use std::{
     collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 
 use crate::session_tag::Backend;
 
-/// How long a connection can be lent before a round trip to check it is insignificant.
-const SHORT_LOAN: Duration = Duration::from_millis(10);
+/// How much later than ours sqlx's time can be. If a thread is preempted for longer, the connection is unknown.
+const TOLERANCE: Duration = Duration::from_millis(1);
+/// Minimum time between two connections, so that a preemption rarely makes one look like the next.
+pub(crate) const SPACING: Duration = Duration::from_millis(5);
 /// How long a connection is remembered, since sqlx doesn't say when it closes one. This exceeds the pool's own limit.
 const MAX_AGE: Duration = Duration::from_secs(3600);
+
+tokio::task_local! {
+    static VOUCHER: Voucher;
+}
+
+/// Lets a borrower say that its connection has no dropped `COPY`, which saves the pool a round trip.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Voucher(Arc<AtomicBool>);
+
+impl Voucher {
+    /// Returns a voucher for a connection that the application's code never gets hold of.
+    pub(crate) fn signed() -> Self {
+        Self(Arc::new(AtomicBool::new(true)))
+    }
+
+    /// Attaches the voucher to the connection that `acquire` takes from the pool.
+    pub(crate) fn attach<F: Future>(self, acquire: F) -> impl Future<Output = F::Output> {
+        VOUCHER.scope(self, acquire)
+    }
+
+    pub(crate) fn sign(&self) {
+        self.0.store(true, Relaxed);
+    }
+}
 
 /// The connections by the time at which they were set up.
 #[derive(Debug, Default)]
@@ -22,8 +52,7 @@ pub(crate) struct Loans(BTreeMap<Instant, Loan>);
 #[derive(Debug)]
 struct Loan {
     backend: Backend,
-    /// The time from which the connection has to be checked on its return.
-    check_from: Instant,
+    voucher: Option<Voucher>,
 }
 
 /// Returns the time of the clock that sqlx uses.
@@ -33,24 +62,34 @@ pub(crate) fn now() -> Instant {
 }
 
 impl Loans {
-    pub(crate) fn add(&mut self, now: Instant, backend: Backend) {
+    /// Returns `false` if it is too early for another connection.
+    pub(crate) fn add(&mut self, now: Instant, backend: Backend) -> bool {
+        if self.0.last_key_value().is_some_and(|(&last, _)| now < last + SPACING) {
+            return false;
+        }
         while let Some(oldest) = self.0.first_entry().filter(|oldest| now - *oldest.key() > MAX_AGE) {
             oldest.remove();
         }
-        self.0.insert(now, Loan { backend, check_from: now });
+        self.0.insert(now, Loan { backend, voucher: None });
+        true
     }
 
-    /// Records the start of a loan. A call with a deadline, such as a job, can be cut off at any point.
-    pub(crate) fn lend(&mut self, created_at: Instant, now: Instant, has_deadline: bool) {
-        if let Some((_, loan)) = self.0.range_mut(..=created_at).next_back() {
-            loan.check_from = if has_deadline { now } else { now + SHORT_LOAN };
+    /// Records that the current task is taking a connection.
+    pub(crate) fn lend(&mut self, created_at: Instant) {
+        if let Some(loan) = self.find(created_at) {
+            loan.voucher = VOUCHER.try_get().ok();
         }
     }
 
-    /// Returns the session of a direct connection, and whether to check that for a dropped `COPY`.
-    pub(crate) fn find(&self, created_at: Instant, now: Instant) -> Option<(Backend, bool)> {
-        let (_, loan) = self.0.range(..=created_at).next_back()?;
-        Some((loan.backend, now >= loan.check_from))
+    /// Returns the session of a connection, and whether its borrower has vouched for it.
+    pub(crate) fn take_back(&mut self, created_at: Instant) -> Option<(Backend, bool)> {
+        let loan = self.find(created_at)?;
+        Some((loan.backend, loan.voucher.take().is_some_and(|voucher| voucher.0.load(Relaxed))))
+    }
+
+    fn find(&mut self, created_at: Instant) -> Option<&mut Loan> {
+        let (&set_up_at, loan) = self.0.range_mut(..=created_at).next_back()?;
+        (created_at - set_up_at < TOLERANCE).then_some(loan)
     }
 }
 
@@ -58,21 +97,32 @@ impl Loans {
 mod tests {
     use super::*;
 
-    #[test]
-    fn only_a_short_loan_without_a_deadline_needs_no_check() {
-        let start = now();
-        let at = |micros| start + Duration::from_micros(micros);
-        let backend = |pid| Backend { pid, seen_at: 0.0 };
-        let mut loans = Loans::default();
-        loans.add(at(0), backend(1));
-        loans.add(at(20), backend(2));
-        loans.lend(at(2), at(100), false);
-        loans.lend(at(22), at(100), true);
-        let found = [3, 21].map(|created| loans.find(at(created), at(200)));
-        assert_eq!(found, [Some((backend(1), false)), Some((backend(2), true))]);
-        assert_eq!(loans.find(at(3), at(100) + SHORT_LOAN), Some((backend(1), true)));
+    fn backend(pid: i32) -> Backend {
+        Backend { pid, seen_at: 0.0 }
+    }
 
-        loans.add(at(50) + MAX_AGE, backend(3));
-        assert_eq!(loans.find(at(3), at(50) + MAX_AGE), None);
+    #[test]
+    fn connection_is_only_recognized_close_to_its_time() {
+        let start = now();
+        let mut loans = Loans::default();
+        let added = [start, start + TOLERANCE, start + SPACING].map(|at| loans.add(at, backend(1)));
+        assert_eq!(added, [true, false, true]);
+        assert!(loans.take_back(start + TOLERANCE / 2).is_some());
+        assert_eq!(loans.take_back(start + TOLERANCE), None);
+
+        loans.add(start + MAX_AGE + TOLERANCE, backend(2));
+        assert_eq!(loans.take_back(start), None);
+    }
+
+    #[tokio::test]
+    async fn voucher_only_covers_one_loan_and_only_once_it_is_signed() {
+        let start = now();
+        let mut loans = Loans::default();
+        loans.add(start, backend(1));
+        for (voucher, is_signed) in [(Voucher::default(), false), (Voucher::signed(), true)] {
+            voucher.attach(async { loans.lend(start) }).await;
+            assert_eq!(loans.take_back(start), Some((backend(1), is_signed)));
+        }
+        assert_eq!(loans.take_back(start), Some((backend(1), false)));
     }
 }

@@ -8,20 +8,19 @@ use std::{
     time::Duration,
 };
 
-use outpost_call::context::deadline;
 use outpost_core::config::Secret;
 use outpost_migrate::text::{describe, location};
-use outpost_postgres::{LocatedPrimary, PrimaryFollower};
+use outpost_postgres::{DEAD_END_PORT, LocatedPrimary, PrimaryFollower};
 use parking_lot::Mutex;
 use sqlx::{
     ConnectOptions as _, Connection as _, PgConnection, PgPool,
     pool::{PoolConnection, PoolConnectionMetadata},
     postgres::{PgConnectOptions, PgPoolOptions},
 };
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    cancellation::{is_watched, release_direct, release_tunneled, watch_client},
+    cancellation::{is_finished, is_watched, watch_client, watched},
     error::DatabaseError,
     loans::{self, Loans},
     permits::DeliveryPermits,
@@ -95,15 +94,9 @@ struct PrimaryState {
     /// Connections that were opened before this time may lead to a former primary.
     replaced_at: Mutex<Option<Instant>>,
     is_used: AtomicBool,
-    /// How new connections reach the primary. This is `None` until a pool first needs it.
-    route: Mutex<Option<Route>>,
+    /// The options of new connections, unless those pass through the tunnel.
+    direct: Mutex<Option<Arc<PgConnectOptions>>>,
     loans: Mutex<Loans>,
-}
-
-#[derive(Debug, Clone)]
-struct Route {
-    options: Arc<PgConnectOptions>,
-    is_tunneled: bool,
 }
 
 /// Notices failovers, and keeps the pools that Outpost has opened pointed at the primary.
@@ -126,21 +119,22 @@ impl PrimaryState {
     }
 
     async fn set_up(&self, connection: &mut PgConnection) -> sqlx::Result<()> {
-        watch_client(connection).await?;
-        let is_direct = self.route.lock().as_ref().is_some_and(|route| !route.is_tunneled);
-        if is_direct {
-            let backend = Backend::of(connection).await?;
-            self.loans.lock().add(loans::now(), backend);
+        if self.direct.lock().is_none() {
+            return watch_client(connection).await;
+        }
+        let backend = Backend::of(connection).await?;
+        while !self.loans.lock().add(loans::now(), backend) {
+            sleep(loans::SPACING).await;
         }
         Ok(())
     }
 
     async fn check(&self, connection: &mut PgConnection, metadata: PoolConnectionMetadata) -> sqlx::Result<bool> {
-        let now = loans::now();
+        let created_at = loans::now() - metadata.age;
         if self.is_stale(&metadata) || metadata.age > MAX_LIFETIME {
             return Ok(false);
         }
-        self.loans.lock().lend(now - metadata.age, now, deadline::remaining().is_some());
+        self.loans.lock().lend(created_at);
         self.is_used.store(true, Relaxed);
         if metadata.idle_for < TRUSTED_FOR {
             return Ok(true);
@@ -154,16 +148,27 @@ impl PrimaryState {
     }
 
     /// Returns `false` if a connection that has returned to the pool must be closed, which cancels its statement.
-    async fn release(&self, connection: &mut PgConnection, metadata: PoolConnectionMetadata) -> sqlx::Result<bool> {
-        let now = loans::now();
-        let route = self.route.lock().clone();
-        let Some(route) = route.filter(|_| !self.is_stale(&metadata)) else { return Ok(false) };
-        if route.is_tunneled {
-            return release_tunneled(connection, &self.follower, &route.options).await;
+    async fn release(
+        &self,
+        connection: &mut PgConnection,
+        metadata: PoolConnectionMetadata,
+        dead_end: &PgConnectOptions,
+    ) -> sqlx::Result<bool> {
+        let created_at = loans::now() - metadata.age;
+        let (backend, is_vouched) = self.loans.lock().take_back(created_at).unzip();
+        let direct = self.direct.lock().clone();
+        let may_have_copy = if direct.is_some() { is_vouched != Some(true) } else { self.follower.needs_copy_check() };
+        let is_stale = self.is_stale(&metadata);
+        if is_finished(connection, may_have_copy).await? {
+            // We could not end the session of a direct connection that we don't recognize.
+            return Ok(!is_stale && backend.is_some() == direct.is_some());
         }
-        let found = self.loans.lock().find(now - metadata.age, now);
-        let Some((backend, needs_check)) = found else { return Ok(false) };
-        release_direct(connection, backend, needs_check, &route.options).await
+        // The pool would first send the connection's remaining bytes, so we give it another one to close.
+        *connection = dead_end.connect().await?;
+        if let Some((backend, options)) = backend.zip(direct) {
+            backend.terminate(&options).await;
+        }
+        Ok(false)
     }
 }
 
@@ -174,7 +179,7 @@ impl PoolTarget {
             follower,
             replaced_at: Mutex::default(),
             is_used: AtomicBool::new(false),
-            route: Mutex::default(),
+            direct: Mutex::default(),
             loans: Mutex::default(),
         });
         Ok(Self { state, primary, is_lost: false, has_failed_over: false, needs_tunnel: None })
@@ -184,6 +189,7 @@ impl PoolTarget {
     pub(crate) async fn open_pool(&mut self, max_connections: u32) -> Result<PgPool, DatabaseError> {
         let options = self.connect_options().await?;
         let state = Arc::clone(&self.state);
+        let dead_end = Arc::new(self.tunnel_options().await?.port(DEAD_END_PORT));
         let on_connect = Arc::clone(&state);
         let on_acquire = Arc::clone(&state);
         let pool = PgPoolOptions::new()
@@ -200,7 +206,8 @@ impl PoolTarget {
             })
             .after_release(move |connection, metadata| {
                 let state = Arc::clone(&state);
-                Box::pin(async move { state.release(connection, metadata).await })
+                let dead_end = Arc::clone(&dead_end);
+                Box::pin(async move { state.release(connection, metadata, &dead_end).await })
             })
             .connect_lazy_with(options);
         Ok(pool)
@@ -221,19 +228,21 @@ impl PoolTarget {
     async fn connect_options(&mut self) -> Result<PgConnectOptions, DatabaseError> {
         self.find_primary().await?;
         let follower = &self.state.follower;
-        let mut options = parse(&follower.url(&self.primary).await?)?;
-        let is_tunneled = match self.needs_tunnel {
+        let direct = parse(&follower.url(&self.primary).await?)?;
+        let needs_tunnel = match self.needs_tunnel {
             Some(needs_tunnel) => needs_tunnel,
-            None => follower.is_stricter_than_sqlx(&self.primary) || !is_watched(options.clone()).await,
+            None => follower.is_stricter_than_sqlx(&self.primary) || !is_watched(direct.clone()).await,
         };
-        self.needs_tunnel = Some(is_tunneled);
-        if is_tunneled {
-            // The host is only for messages.
-            let (url, dir) = follower.tunnel(&self.primary).await?;
-            options = parse(&url)?.socket(dir).host(options.get_host());
-        }
-        *self.state.route.lock() = Some(Route { options: Arc::new(options.clone()), is_tunneled });
+        self.needs_tunnel = Some(needs_tunnel);
+        // With the tunnel, the host is only for messages.
+        let options = if needs_tunnel { self.tunnel_options().await?.host(direct.get_host()) } else { watched(direct) };
+        *self.state.direct.lock() = (!needs_tunnel).then(|| Arc::new(options.clone()));
         Ok(options)
+    }
+
+    async fn tunnel_options(&self) -> Result<PgConnectOptions, DatabaseError> {
+        let (url, dir) = self.state.follower.tunnel(&self.primary).await?;
+        Ok(parse(&url)?.socket(dir))
     }
 
     /// Passes the current options to `apply`, and retires the open connections if the primary may have changed.

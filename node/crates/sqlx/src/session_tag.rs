@@ -70,13 +70,14 @@ impl Backend {
         Ok(Self { pid: row.try_get(0)?, seen_at: row.try_get(1)? })
     }
 
-    /// Ends the session if it is running a `COPY`, and logs it if that fails.
-    pub(crate) async fn end_copy(self, options: &PgConnectOptions) {
+    /// Ends the session, and logs it if that fails. This would reveal a commit that a synchronous standby still lacks, so
+    /// it spares a session that is waiting for one.
+    pub(crate) async fn terminate(self, options: &PgConnectOptions) {
         let Self { pid, seen_at } = self;
         let script = format!(
             "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
              WHERE pid = {pid} AND backend_start <= to_timestamp({seen_at}) \
-                 AND state = 'active' AND query ILIKE '%copy%';"
+                 AND wait_event IS DISTINCT FROM 'SyncRep';"
         );
         send(options, &script).await;
     }

@@ -26,6 +26,7 @@ use crate::{
     Failover,
     batches::Batches,
     commit::{Commit, LastStatement},
+    loans::Voucher,
 };
 
 /// How long a commit can continue after its caller has gone.
@@ -96,18 +97,24 @@ pub struct Tx {
     batches: Batches,
     environment: Arc<TxEnvironment>,
     open: OpenTransaction,
+    voucher: Voucher,
 }
 
 debug_fields!(Tx { messages });
 
 impl Tx {
-    pub(crate) fn new(transaction: Transaction<'static, Postgres>, environment: Arc<TxEnvironment>) -> Self {
+    pub(crate) fn new(
+        transaction: Transaction<'static, Postgres>,
+        voucher: Voucher,
+        environment: Arc<TxEnvironment>,
+    ) -> Self {
         Self {
             transaction,
             messages: Messages::new(),
             batches: Batches::default(),
             environment,
             open: OpenTransaction::new(),
+            voucher,
         }
     }
 
@@ -175,7 +182,7 @@ impl Tx {
 
     /// Commits, unless the statement `last` fails.
     pub(crate) async fn commit_after(self, last: Option<LastStatement>) -> Result<(), sqlx::Error> {
-        let Self { mut transaction, mut messages, batches, environment, open } = self;
+        let Self { mut transaction, mut messages, batches, environment, open, voucher } = self;
         drop(open);
         let promotion = OptionFuture::from(environment.follower.as_ref().map(PrimaryFollower::promotion));
         let mut replacements = environment.replacements.subscribe();
@@ -196,7 +203,10 @@ impl Tx {
                 () = abandoned => return tracing::warn!("gave up on a commit whose caller has gone; its outcome is unknown"),
             };
             match &result {
-                Ok(()) => messages.committed(),
+                Ok(()) => {
+                    voucher.sign();
+                    messages.committed();
+                }
                 Err(error) if server_error(error).is_some_and(|it| it.severity() == PgSeverity::Error) => {
                     messages.rolled_back();
                 }

@@ -7,7 +7,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use tokio::time::Instant;
 
-/// How long a finished job counts as recent. A claimed job waits at most about twice as long for its connection.
+/// How long a finished job counts as recent. At a steady pace, a claimed job waits up to twice as long for its connection.
 const RECENT: Duration = Duration::from_millis(500);
 /// Maximum number of jobs to claim ahead at once.
 const MAX_AHEAD: usize = 64;

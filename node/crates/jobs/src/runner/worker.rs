@@ -99,10 +99,12 @@ impl Worker {
         let options = self.runner.options(&self.queue.name);
         let mut stats = self.queue.stats.lock();
         let busy = stats.executing.max(stats.claimed.saturating_sub(MAX_UNSAVED));
-        let room = if let Some(limit) = options.and_then(|it| it.limits.concurrency) {
+        let concurrency = options.and_then(|it| it.limits.concurrency);
+        let room = if self.runner.routes.sql_methods.contains(&self.queue.name) {
+            let room = stats.sql_window.room(busy, self.runner.sql_connections, Instant::now());
+            room.min(concurrency.unwrap_or(u32::MAX).saturating_sub(busy))
+        } else if let Some(limit) = concurrency {
             limit.saturating_sub(busy)
-        } else if self.runner.routes.sql_methods.contains(&self.queue.name) {
-            stats.sql_window.room(busy, self.runner.sql_connections, Instant::now())
         } else if options.is_some_and(|it| it.key.is_some()) {
             ATTEMPTS_PER_QUEUE.saturating_sub(busy)
         } else {

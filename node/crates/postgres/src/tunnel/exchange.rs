@@ -130,6 +130,11 @@ impl Exchange {
     }
 }
 
+/// Returns `true` if `request` starts with a message that may be a `COPY`.
+pub(super) fn may_start_copy(request: &[u8]) -> bool {
+    request.split_at_checked(HEADER_SIZE).is_some_and(|(header, query)| header[0] == b'Q' && may_be_copy(query))
+}
+
 /// Judges a query by its start. The server can run a `COPY TO` for a long time before it says that it is one.
 fn may_be_copy(mut query: &[u8]) -> bool {
     loop {

@@ -13,7 +13,7 @@ use tokio::{
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
 use super::{
-    exchange::{Exchange, PING, TERMINATE},
+    exchange::{Exchange, PING, TERMINATE, may_start_copy},
     reservation::Reservations,
 };
 
@@ -123,6 +123,7 @@ impl<'a> Relay<'a> {
         server: &mut (impl AsyncWrite + Unpin),
     ) -> io::Result<()> {
         if self.reservations.is_needed(bytes.len()) && self.state.lock().exchange.is_between_transactions() {
+            let _copy = may_start_copy(bytes).then(|| self.traffic.copies.token());
             self.reservations.reserve(server).await?;
             if is_closed(client) {
                 return Err(io::ErrorKind::BrokenPipe.into());
