@@ -59,15 +59,17 @@ impl NodeStore {
         loop {
             let values = vec![after.as_slice().into(), (UNBLOCK_CHUNK as i64).into()];
             let [rows] = self.transact(SqlTransaction::default().read(READ, values)).await?;
-            let is_last = rows.len() < UNBLOCK_CHUNK;
             let mut sequences = rows.into_iter().map(|mut row| row.bytes()).collect::<Result<Vec<_>, _>>()?;
+            let Some(last) = sequences.last() else { break };
+            after.clone_from(last);
+            let is_last_chunk = sequences.len() < UNBLOCK_CHUNK;
             sequences.dedup();
             queues.extend(self.unblock_sequences(&sequences).await?);
-            match sequences.pop() {
-                Some(last) if !is_last => after = last,
-                _ => return Ok(Vec::from_iter(queues)),
+            if is_last_chunk {
+                break;
             }
         }
+        Ok(Vec::from_iter(queues))
     }
 
     /// Returns the ID of the first unfinished job in a sequence.
