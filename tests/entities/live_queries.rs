@@ -204,6 +204,8 @@ async fn streams_receive_a_commit_whose_response_never_arrived_on_postgres() {
     expect_rows(&mut follower, [1]).await;
     expect_ranks(&mut watcher, &[1]).await;
 
+    // A commit renews the read lease, without which the next call would not be admitted.
+    cards.edit("probe", &[Op::Visit]).await.unwrap();
     proxy.drop_responses();
     assert_eq!(outcome_and_reason(&append(&cards, 2).await.unwrap_err()), "unknown commit-unconfirmed");
     assert_eq!(server.sql("SELECT count(*) FROM outpost_collection_rows").await, ["2"]);
