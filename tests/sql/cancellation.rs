@@ -6,7 +6,7 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use outpost::{App, BoxError, Call, Db, JobQueue, Module};
 use outpost_proto::admin::v1::ChangeJobRequest;
 use outpost_testkit::{Setup, TestCluster, until};
-use outpost_tests::{authority::Authority, cluster::nodes, postgres::Postgres};
+use outpost_tests::{authority::Authority, cluster::nodes, postgres::Postgres, proxy::Proxy};
 use sqlx::{
     AssertSqlSafe, ConnectOptions as _, Connection as _, Row as _,
     postgres::{PgConnectOptions, PgPoolCopyExt as _, PgPoolOptions},
@@ -290,6 +290,18 @@ async fn query_that_a_stalled_server_has_not_begun_is_not_run_later() {
     signal("-CONT");
     wait_for_rows(&database, &format!("SELECT count(*) FROM pg_stat_activity WHERE pid = {pid}"), &["0"]).await;
     assert_eq!(database.sql("SELECT count(*) FROM effects").await, ["0"]);
+}
+
+#[tokio::test]
+async fn dropping_a_transaction_whose_connection_is_silent_releases_its_locks() {
+    let database = Postgres::database().await;
+    let proxy = Proxy::before(([127, 0, 0, 1], database.port).into()).await;
+    let (_cluster, author) = start(nodes(1), &database.url_at(proxy.address.port()), shop).await;
+    let mut tx = author.db.begin().await.unwrap();
+    raw_sql(BLOCKED_QUERY).execute(&mut *tx).await.unwrap();
+    proxy.silence_connections();
+    drop(tx);
+    wait_for_rows(&database, "SELECT pg_try_advisory_xact_lock(1)", &["t"]).await;
 }
 
 /// This is what cancels the query of a node that is killed.
