@@ -274,6 +274,19 @@ async fn next_query_does_not_get_the_response_of_a_partly_read_export(database: 
     }
 }
 
+on_both_routes!(ping_does_not_hide_a_dropped_copy);
+async fn ping_does_not_hide_a_dropped_copy(database: Postgres) {
+    let (_cluster, author) = start(nodes(1).set("sql.max_connections", "2"), &database.url(), shop).await;
+    let _other = author.db.acquire().await.unwrap();
+    let mut connection = author.db.acquire().await.unwrap();
+    let export = "COPY (VALUES (1), (2)) TO STDOUT";
+    connection.copy_out_raw(export).await.unwrap().next().await.unwrap().unwrap();
+    // The tunnel fails this if the `COPY` is still running.
+    let _ = connection.ping().await;
+    drop(connection);
+    assert_eq!(raw_sql("SELECT; SELECT").fetch_all(&author.db).await.unwrap().len(), 2);
+}
+
 #[tokio::test]
 async fn query_that_a_stalled_server_has_not_begun_is_not_run_later() {
     let database = Postgres::database().await;

@@ -8,12 +8,11 @@
 
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
 use outpost_migrate::text::{describe, literal, run, server_error};
 use outpost_postgres::COPY_CHECK;
 use sqlx::{
     ConnectOptions as _, Connection as _, PgConnection, PgPool, Postgres, Row as _, pool::PoolConnection,
-    postgres::PgConnectOptions, raw_sql,
+    postgres::PgConnectOptions,
 };
 use tokio::{runtime::Handle, time::timeout};
 
@@ -79,8 +78,8 @@ pub(crate) async fn is_finished(connection: &mut PgConnection, may_have_copy: bo
 ///
 /// If that has ended, sqlx takes its response for that of our query, and would be one response behind from then on.
 async fn check_copy(connection: &mut PgConnection) -> bool {
-    // The check has no result of its own.
-    matches!(timeout(ROUND_TRIP_TIMEOUT, raw_sql(COPY_CHECK).fetch_many(connection).next()).await, Ok(None))
+    let Ok(Ok(rows)) = timeout(ROUND_TRIP_TIMEOUT, run(connection, COPY_CHECK)).await else { return false };
+    rows.first().is_some_and(|row| row.try_get("outpost_copy_check").unwrap_or(false))
 }
 
 /// Waits for the query of a connection that has been released. Returns `false` if that has to be cancelled.

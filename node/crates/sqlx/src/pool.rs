@@ -164,11 +164,16 @@ impl PrimaryState {
             return Ok(!is_stale && backend.is_some() == direct.is_some());
         }
         // The pool would first send the connection's remaining bytes, so we give it another one to close.
-        *connection = dead_end.connect().await?;
-        if let Some((backend, options)) = backend.zip(direct) {
-            backend.terminate(&options).await;
+        let replacement = timeout(CHECK_TIMEOUT, dead_end.connect()).await.unwrap_or(Err(sqlx::Error::PoolTimedOut));
+        let replaced = replacement.map(|replacement| *connection = replacement);
+        match (direct, backend) {
+            (Some(options), Some(backend)) => backend.terminate(&options).await,
+            (Some(_), None) => {
+                tracing::warn!("failed to find the session of an abandoned query, which may still commit")
+            }
+            (None, _) => {}
         }
-        Ok(false)
+        replaced.map(|()| false)
     }
 }
 

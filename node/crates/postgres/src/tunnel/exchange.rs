@@ -6,9 +6,8 @@
 pub(super) const PING: &[u8] = b"S\0\0\0\x04";
 pub(super) const TERMINATE: &[u8] = b"X\0\0\0\x04";
 
-/// The query with which the pool checks that a connection has finished its `COPY`, and has read the response. An empty one
-/// costs half as much as a `SELECT`.
-pub const COPY_CHECK: &str = "-- outpost: check for a dropped COPY";
+/// The query with which the pool checks that a connection has finished its `COPY`, and has read the response.
+pub const COPY_CHECK: &str = "SELECT true AS outpost_copy_check";
 
 pub(super) const HEADER_SIZE: usize = 5;
 /// Stands for the startup message, which has no type. Like a query, it ends with `ReadyForQuery`.
@@ -60,7 +59,7 @@ impl Exchange {
                     let is_check = body.starts_with(COPY_CHECK.as_bytes());
                     // sqlx doesn't count a `COPY` as pending, so the pool goes on to test a connection that has dropped one.
                     self.has_left |= (kind == b'S' || is_check) && self.is_copy && self.pending > 0;
-                    self.is_copy = kind == b'Q' && !is_check && may_be_copy(body);
+                    self.is_copy = kind == b'Q' && may_be_copy(body);
                     self.needs_copy_check = (self.needs_copy_check || self.is_copy) && !is_check;
                     self.pending += 1;
                     self.is_unsynced = false;
