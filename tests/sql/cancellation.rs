@@ -29,15 +29,18 @@ const SLOW_TABLE: &str =
 /// Runs a test on a direct connection, and on one through the tunnel.
 macro_rules! on_both_routes {
     ($test:ident) => {
+        on_both_routes!($test, "");
+    };
+    ($test:ident, $settings:literal) => {
         mod $test {
             #[tokio::test]
             async fn direct() {
-                super::$test(super::Postgres::database().await).await;
+                super::$test(super::Postgres::with($settings).await).await;
             }
 
             #[tokio::test]
             async fn tunnel() {
-                super::$test(super::Postgres::with(super::INATTENTIVE).await).await;
+                super::$test(super::Postgres::with(&[super::INATTENTIVE, $settings].join("\n")).await).await;
             }
         }
     };
@@ -317,6 +320,27 @@ async fn dropping_a_transaction_whose_connection_is_silent_releases_its_locks() 
     wait_for_rows(&database, "SELECT pg_try_advisory_xact_lock(1)", &["t"]).await;
 }
 
+on_both_routes!(
+    abandoned_commit_stays_invisible_until_a_standby_has_it,
+    "synchronous_standby_names = 'absent'\nsynchronous_commit = local"
+);
+async fn abandoned_commit_stays_invisible_until_a_standby_has_it(database: Postgres) {
+    database.sql(SLOW_TABLE).await;
+    let (mut cluster, author) = start(nodes(1), &database.url(), shop).await;
+    let mut transaction = author.db.pool().begin().await.unwrap();
+    let insert = "SET LOCAL synchronous_commit = on; INSERT INTO effects VALUES (1)";
+    raw_sql(insert).execute(&mut *transaction).await.unwrap();
+    let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    tokio::select! {
+        _ = transaction.commit() => panic!("the commit should wait for the standby"),
+        () = wait_for_rows(&database, waiting, &["1"]) => {}
+    }
+    until_released(&author.db).await;
+    // Stopping waits for the cancel requests that are under way.
+    cluster.stop("n1").await;
+    assert_eq!(database.sql(&format!("SELECT ({waiting}), count(*) FROM effects")).await, ["1|0"]);
+}
+
 /// This is what cancels the query of a node that is killed.
 #[tokio::test]
 async fn server_keeps_watching_a_session_that_resets_its_settings() {
@@ -395,16 +419,17 @@ async fn cancel_request_is_repeated_if_the_query_continues() {
     wait_for_rows(&database, running, &["0"]).await;
 }
 
-#[tokio::test]
-async fn node_cancels_the_query_of_an_interrupted_job_before_it_exits() {
-    let database = Postgres::with(INATTENTIVE).await;
+on_both_routes!(node_cancels_the_statements_of_interrupted_jobs_before_it_exits);
+async fn node_cancels_the_statements_of_interrupted_jobs_before_it_exits(database: Postgres) {
+    database.sql(SLOW_TABLE).await;
     let _lock = session(&database, LOCK).await;
     let run_node = move || {
         Runtime::new().unwrap().block_on(async {
             let (mut cluster, author) = start(nodes(1).set("node.stop_timeout", "1s"), &database.url(), shop).await;
             author.jobs.enqueue(QueriesCall::on_pool(BLOCKED_QUERY.to_owned())).await.unwrap();
-            wait_for_blocked(&database, 1).await;
-            assert_eq!(cluster.stop("n1").await.deliveries_interrupted, 1);
+            author.jobs.enqueue(QueriesCall::import(500_000)).await.unwrap();
+            wait_for_blocked(&database, 2).await;
+            assert_eq!(cluster.stop("n1").await.deliveries_interrupted, 2);
         });
         database
     };

@@ -200,7 +200,13 @@ async fn requests_that_are_safe_to_retry_survive_a_crash_of_their_host() {
         send("POST /users/1/messages", &key),
         async {
             wait_for_blocked(&database, 5).await;
+            let note_waiting = "CREATE TABLE waiting AS SELECT pid FROM pg_stat_activity \
+                                WHERE datname = current_database() AND wait_event_type = 'Lock'";
+            database.sql(note_waiting).await;
             cluster.kill("n2");
+            // The node's tasks end a moment later, and must not get the lock before that.
+            let is_waiting = "SELECT count(*) FROM pg_stat_activity WHERE pid IN (SELECT pid FROM waiting)";
+            wait_for_rows(&database, is_waiting, &["0"]).await;
             drop(lock);
         }
     );

@@ -121,7 +121,12 @@ impl PrimaryFollower {
         self.0.tunnel.get().is_some_and(Tunnel::needs_copy_check)
     }
 
-    /// Gives the tunnel time to cancel the queries that have been abandoned, which it cannot do once the process has exited.
+    /// Makes [`Self::finish_cancelling`] wait until the result is dropped.
+    pub fn track_cancellation(&self) -> impl Sized + Send + use<> {
+        self.0.tunnel.get().map(Tunnel::track_query)
+    }
+
+    /// Waits for abandoned queries to be cancelled, which cannot be done once the process has exited.
     pub async fn finish_cancelling(&self) {
         if let Some(tunnel) = self.0.tunnel.get()
             && timeout(CANCEL_TIMEOUT, tunnel.until_idle()).await.is_err()

@@ -61,7 +61,7 @@ use dedicated::DedicatedSession;
 pub use follower::{LocatedPrimary, PrimaryFollower};
 use primary::Primary;
 pub use server::{PgServer, UrlError};
-pub use tunnel::{COPY_CHECK, DEAD_END_PORT};
+pub use tunnel::{COMMIT_PREFIX, COPY_CHECK, DEAD_END_PORT};
 use values::{PgParameter, PgValue, columns, has_any};
 
 /// Number of connections for scans and operator commands.

@@ -29,10 +29,13 @@ use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
 };
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::task::{AbortOnDropHandle, task_tracker::TaskTrackerToken};
 
 use self::relay::{Relay, Traffic};
-pub use self::{dead_end::DEAD_END_PORT, exchange::COPY_CHECK};
+pub use self::{
+    dead_end::DEAD_END_PORT,
+    exchange::{COMMIT_PREFIX, COPY_CHECK},
+};
 use crate::server::{PgAddress, PgConnectError, PgServer, ServerStream, TrustedCertificate};
 
 /// Delay after a failure to accept a connection, such as for lack of file descriptors.
@@ -94,6 +97,11 @@ impl Tunnel {
     /// Returns `true` if some connection has begun a `COPY` since its last [`COPY_CHECK`].
     pub(crate) fn needs_copy_check(&self) -> bool {
         !self.destination.traffic.copies.is_empty()
+    }
+
+    /// Counts as a running query until the result is dropped.
+    pub(crate) fn track_query(&self) -> TaskTrackerToken {
+        self.destination.traffic.queries.token()
     }
 
     /// Waits until no query is running.

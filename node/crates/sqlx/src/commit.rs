@@ -10,6 +10,7 @@
 use outpost_core::config::SchemaName;
 use outpost_jobs::messages::Messages;
 use outpost_migrate::text::run;
+use outpost_postgres::COMMIT_PREFIX;
 use sqlx::{AssertSqlSafe, PgConnection, Row as _};
 
 use crate::batches::{self, Batches};
@@ -62,7 +63,7 @@ impl Commit<'_> {
         self.messages.submit();
         if statements.is_empty() {
             // In a transaction that has failed, `COMMIT` would roll back and report success.
-            return read_flag(self.connection, "SELECT true; COMMIT AND CHAIN").await;
+            return commit_with(self.connection, "SELECT true; COMMIT AND CHAIN").await;
         }
         // Deferred triggers run at the commit, and expect the role that the application has set.
         let script = format!(
@@ -72,7 +73,7 @@ impl Commit<'_> {
              END; {statements} \
              SELECT set_config('role', current_setting('outpost.role'), true); COMMIT AND CHAIN"
         );
-        read_flag(self.connection, &script).await
+        commit_with(self.connection, &script).await
     }
 
     /// Sends the data, without the messages that have been rolled back. Returns `true` if there are some to store.
@@ -102,9 +103,9 @@ impl Commit<'_> {
     }
 }
 
-/// Runs a script whose first row starts with a boolean. That also shows that the response is the script's own.
-async fn read_flag(connection: &mut PgConnection, script: &str) -> Result<bool, sqlx::Error> {
-    match run(connection, script).await?.first() {
+/// Runs a script that commits, and returns the boolean in its first row. That also shows that the response is its own.
+async fn commit_with(connection: &mut PgConnection, script: &str) -> Result<bool, sqlx::Error> {
+    match run(connection, &format!("{COMMIT_PREFIX} {script}")).await?.first() {
         Some(row) => row.try_get(0),
         None => Err(sqlx::Error::Protocol("the outcome of the commit is unknown, because a `COPY` was dropped".into())),
     }

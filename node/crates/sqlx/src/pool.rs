@@ -155,6 +155,7 @@ impl PrimaryState {
         dead_end: &PgConnectOptions,
     ) -> sqlx::Result<bool> {
         let created_at = loans::now() - metadata.age;
+        let _cancellation = self.follower.track_cancellation();
         let (backend, is_vouched) = self.loans.lock().take_back(created_at).unzip();
         let direct = self.direct.lock().clone();
         let may_have_copy = if direct.is_some() { is_vouched != Some(true) } else { self.follower.needs_copy_check() };

@@ -9,6 +9,8 @@ use outpost_migrate::text::{literal, run};
 use sqlx::{ConnectOptions as _, Connection as _, PgConnection, Row as _, postgres::PgConnectOptions};
 use tokio::time::timeout;
 
+/// A signal would make a commit visible although the synchronous standby that it is waiting for lacks it.
+const MAY_SIGNAL: &str = "wait_event IS DISTINCT FROM 'SyncRep'";
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A way to stop a session, which has no effect if that is in another state.
@@ -47,7 +49,8 @@ impl SessionTag {
                 Signal::EndTransaction => ("pg_terminate_backend", "LIKE 'idle in %'"),
             };
             script += &format!(
-                "SELECT {function}(pid) FROM pg_stat_activity WHERE state {state} AND application_name LIKE '% {:016x}';",
+                "SELECT {function}(pid) FROM pg_stat_activity \
+                 WHERE state {state} AND {MAY_SIGNAL} AND application_name LIKE '% {:016x}';",
                 self.id
             );
         }
@@ -70,14 +73,12 @@ impl Backend {
         Ok(Self { pid: row.try_get(0)?, seen_at: row.try_get(1)? })
     }
 
-    /// Ends the session, and logs it if that fails. This would reveal a commit that a synchronous standby still lacks, so
-    /// it spares a session that is waiting for one.
+    /// Ends the session, and logs it if that fails.
     pub(crate) async fn terminate(self, options: &PgConnectOptions) {
         let Self { pid, seen_at } = self;
         let script = format!(
             "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
-             WHERE pid = {pid} AND backend_start <= to_timestamp({seen_at}) \
-                 AND wait_event IS DISTINCT FROM 'SyncRep';"
+             WHERE pid = {pid} AND backend_start <= to_timestamp({seen_at}) AND {MAY_SIGNAL};"
         );
         send(options, &script).await;
     }

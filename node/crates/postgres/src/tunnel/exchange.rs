@@ -8,6 +8,8 @@ pub(super) const TERMINATE: &[u8] = b"X\0\0\0\x04";
 
 /// The query with which the pool checks that a connection has finished its `COPY`, and has read the response.
 pub const COPY_CHECK: &str = "SELECT true AS outpost_copy_check";
+/// The start of a script that ends with a commit.
+pub const COMMIT_PREFIX: &str = "/* COMMIT */";
 
 pub(super) const HEADER_SIZE: usize = 5;
 /// Stands for the startup message, which has no type. Like a query, it ends with `ReadyForQuery`.
@@ -30,6 +32,8 @@ pub(super) struct Exchange {
     is_copy: bool,
     /// Whether any request since the last [`COPY_CHECK`] may have been a `COPY`.
     needs_copy_check: bool,
+    /// Whether one of the pending requests is a commit.
+    is_committing: bool,
     /// The body of `BackendKeyData`.
     cancel_key: Vec<u8>,
     /// The transaction status of the last `ReadyForQuery`.
@@ -47,6 +51,7 @@ impl Exchange {
             has_left: false,
             is_copy: false,
             needs_copy_check: false,
+            is_committing: false,
             cancel_key: Vec::new(),
             status: b'I',
         }
@@ -61,6 +66,7 @@ impl Exchange {
                     self.has_left |= (kind == b'S' || is_check) && self.is_copy && self.pending > 0;
                     self.is_copy = kind == b'Q' && may_be_copy(body);
                     self.needs_copy_check = (self.needs_copy_check || self.is_copy) && !is_check;
+                    self.is_committing |= body == b"COMMIT\0" || body.starts_with(COMMIT_PREFIX.as_bytes());
                     self.pending += 1;
                     self.is_unsynced = false;
                 }
@@ -80,6 +86,7 @@ impl Exchange {
                 (b'E', _) => self.is_copy = false,
                 (b'Z', &[status]) => {
                     self.pending = self.pending.saturating_sub(1);
+                    self.is_committing &= self.pending > 0;
                     self.status = status;
                 }
                 _ => {}
@@ -121,8 +128,10 @@ impl Exchange {
     }
 
     /// Returns the message that cancels the running statement from another connection, once the client has logged in.
+    ///
+    /// A commit has none. If it is waiting for a synchronous standby, cancelling would make it visible without that.
     pub(super) fn cancel_request(&self) -> Option<Vec<u8>> {
-        if self.cancel_key.is_empty() {
+        if self.cancel_key.is_empty() || self.is_committing {
             return None;
         }
         let length = self.cancel_key.len() as u32 + 8;
@@ -270,6 +279,17 @@ mod tests {
             exchange.record_request(&message(b'Q', query.as_bytes()));
             exchange.record_response(&message(b'Z', b"I"));
             assert_eq!((exchange.needs_copy_check(), exchange.has_left()), (needs_check, false), "{query}");
+        }
+    }
+
+    #[test]
+    fn commit_cannot_be_cancelled_even_if_a_rollback_follows() {
+        for commit in ["COMMIT\0".to_owned(), format!("{COMMIT_PREFIX} SELECT; COMMIT\0")] {
+            let mut exchange = logged_in();
+            exchange.record_request(&[message(b'Q', commit.as_bytes()), message(b'Q', b"ROLLBACK\0")].concat());
+            assert_eq!(exchange.cancel_request(), None);
+            exchange.record_response(&message(b'Z', b"I").repeat(2));
+            assert!(exchange.cancel_request().is_some());
         }
     }
 
