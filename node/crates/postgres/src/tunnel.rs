@@ -248,7 +248,7 @@ mod tests {
         // In a transaction, the tunnel has no requests of its own.
         session.write_all(b"K\0\0\0\x0c12345678Z\0\0\0\x05T").await.unwrap();
         client.read_exact(&mut [0; 19]).await.unwrap();
-        client.write_all(b"Q\0\0\0\x0bCOMMIT\0").await.unwrap();
+        client.write_all(b"Q\0\0\0\x0bDELETE\0").await.unwrap();
         session.read_exact(&mut [0; 12]).await.unwrap();
 
         drop(client);
