@@ -3,7 +3,7 @@
 use std::{fs, process::Command, time::Duration};
 
 use futures_util::{FutureExt as _, StreamExt as _};
-use outpost::{App, BoxError, Call, Db, JobQueue, Module};
+use outpost::{App, BoxError, Call, Db, JobQueue, Module, Tx};
 use outpost_proto::admin::v1::ChangeJobRequest;
 use outpost_testkit::{Setup, TestCluster, until};
 use outpost_tests::{authority::Authority, cluster::nodes, postgres::Postgres, proxy::Proxy};
@@ -82,6 +82,12 @@ impl Queries {
         let export = connection.copy_out_raw("COPY (INSERT INTO effects VALUES (1) RETURNING id) TO STDOUT");
         assert!(export.now_or_never().is_none());
         Ok(())
+    }
+
+    pub async fn import_in_tx(&self, tx: &mut Tx) -> outpost::Result<()> {
+        let mut copy = tx.copy_in_raw("COPY effects FROM STDIN").await?;
+        copy.send(&b"1\n"[..]).await?;
+        Ok(copy.finish().await.map(drop)?)
     }
 
     pub async fn import(&self, rows: usize) -> outpost::Result<()> {
@@ -297,13 +303,12 @@ async fn query_that_a_stalled_server_has_not_begun_is_not_run_later() {
     let (_cluster, author) = start(nodes(1), &database.url(), shop).await;
     let mut connection = author.db.acquire().await.unwrap();
     let pid: i32 = sqlx::query_scalar("SELECT pg_backend_pid()").fetch_one(&mut *connection).await.unwrap();
-    let signal = |name: &str| assert!(Command::new("kill").args([name, &pid.to_string()]).status().unwrap().success());
-    signal("-STOP");
+    signal("-STOP", pid);
     let insert = raw_sql("INSERT INTO effects VALUES (1)").execute(&mut *connection);
     timeout(Duration::from_millis(100), insert).await.unwrap_err();
     drop(connection);
     until_released(&author.db).await;
-    signal("-CONT");
+    signal("-CONT", pid);
     wait_for_rows(&database, &format!("SELECT count(*) FROM pg_stat_activity WHERE pid = {pid}"), &["0"]).await;
     assert_eq!(database.sql("SELECT count(*) FROM effects").await, ["0"]);
 }
@@ -339,6 +344,50 @@ async fn abandoned_commit_stays_invisible_until_a_standby_has_it(database: Postg
     // Stopping waits for the cancel requests that are under way.
     cluster.stop("n1").await;
     assert_eq!(database.sql(&format!("SELECT ({waiting}), count(*) FROM effects")).await, ["1|0"]);
+}
+
+#[tokio::test]
+async fn connection_is_kept_if_its_server_is_merely_slow() {
+    let database = Postgres::database().await;
+    let (_cluster, author) = start(nodes(1), &database.url(), shop).await;
+    let mut transaction = author.db.pool().begin().await.unwrap();
+    let pid: i32 = sqlx::query_scalar("SELECT pg_backend_pid()").fetch_one(&mut *transaction).await.unwrap();
+    signal("-STOP", pid);
+    drop(transaction);
+    // This is how long the server stalls.
+    sleep(Duration::from_secs(2)).await;
+    signal("-CONT", pid);
+    until_released(&author.db).await;
+    let state = database.sql(&format!("SELECT state, query FROM pg_stat_activity WHERE pid = {pid}")).await;
+    assert_eq!(state, ["idle|SELECT true AS outpost_copy_check"]);
+}
+
+#[tokio::test]
+async fn dropped_query_is_cancelled_although_its_rows_keep_coming() {
+    let database = Postgres::database().await;
+    let (_cluster, author) = start(nodes(1), &database.url(), shop).await;
+    let mut rows = sqlx::query("SELECT generate_series(1, 10000000000)").fetch(&author.db);
+    rows.next().await.unwrap().unwrap();
+    drop(rows);
+    let running = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'SELECT generate_series(1, 1000%'";
+    wait_for_rows(&database, running, &["0"]).await;
+}
+
+#[tokio::test]
+async fn copy_of_an_interrupted_job_does_not_damage_the_pool_of_the_application() {
+    let database = Postgres::database().await;
+    database.sql(SLOW_TABLE).await;
+    let pool = PgPoolOptions::new().max_connections(1).connect_lazy(&database.url()).unwrap();
+    let (_cluster, author) = start(nodes(1), &database.url(), move || shop().pool(pool.clone())).await;
+    let _lock = session(&database, LOCK).await;
+    cancel(&database, &author, QueriesCall::import_in_tx().untyped()).await;
+    for _ in 0..3 {
+        assert_eq!(raw_sql("SELECT; SELECT").fetch_all(author.db.pool()).await.unwrap().len(), 2);
+    }
+}
+
+fn signal(name: &str, pid: i32) {
+    assert!(Command::new("kill").args([name, &pid.to_string()]).status().unwrap().success());
 }
 
 /// This is what cancels the query of a node that is killed.

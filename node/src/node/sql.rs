@@ -97,7 +97,9 @@ impl App {
         let settings = &configuration.settings;
         let located = store_url::locate(settings.store.url.expose(), configuration);
         let follower = self.require_postgres(located.ok().and_then(|located| located.follower), settings)?;
-        Ok(NodeDatabase::connect(&self.sql_program(), follower, settings).await?.db())
+        Ok(NodeDatabase::connect(&self.sql_program(), follower, settings, &tokio::runtime::Handle::current())
+            .await?
+            .db())
     }
 
     pub(super) fn require_postgres(

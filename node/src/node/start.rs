@@ -333,8 +333,9 @@ impl<'a> Startup<'a> {
         let Some(follower) = self.storage.follower.clone() else { return Ok(resources) };
         let program = self.app.sql_program();
         let workers = &self.runtimes.workers;
+        let control = self.runtimes.control.handle();
         let mut database =
-            workers.around(outpost_sqlx::NodeDatabase::connect(&program, follower, self.settings)).await?;
+            workers.around(outpost_sqlx::NodeDatabase::connect(&program, follower, self.settings, control)).await?;
         workers.around(database.prepare(&program, &self.storage.database, log.me(), self.settings)).await?;
 
         let mut supervisors = Vec::new();

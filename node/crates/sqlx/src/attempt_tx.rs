@@ -5,11 +5,13 @@
 
 use std::{pin::pin, time::Duration};
 
-use sqlx::Connection as _;
+use outpost_migrate::text::run;
+use sqlx::{Connection as _, PgConnection};
 use tokio::time::timeout;
 
 use crate::{
     Tx,
+    cancellation::check_copy,
     commit::LastStatement,
     permits::DeliveryPermit,
     session_tag::{SessionTag, Signal},
@@ -48,6 +50,7 @@ impl Drop for AttemptTx {
     fn drop(&mut self) {
         let Some((tx, tag, permit)) = self.0.take() else { return };
         let runtime = tx.runtime().clone();
+        let is_checked_by_pool = tx.is_checked_by_pool();
         let mut transaction = tx.abandon();
         runtime.spawn(async move {
             if timeout(GRACE_PERIOD, transaction.ping()).await.is_err() {
@@ -61,11 +64,23 @@ impl Drop for AttemptTx {
             let rollback = async {
                 // This is where the error of a cancelled statement arrives.
                 let _ = transaction.ping().await;
+                if !is_checked_by_pool {
+                    end_if_behind(&mut transaction).await;
+                }
                 transaction.rollback().await
             };
             // A server that doesn't respond must not keep the permit, and rolls back by itself.
             let _ = timeout(ROLLBACK_TIMEOUT, rollback).await;
             drop(permit);
         });
+    }
+}
+
+/// Ends the session if the attempt has dropped a `COPY`. That is the only way to make the application's pool close it.
+async fn end_if_behind(connection: &mut PgConnection) {
+    // The check would fail in a transaction that has. Any response can be that of an earlier statement.
+    let _ = run(connection, "ROLLBACK AND CHAIN").await;
+    if !check_copy(connection).await {
+        let _ = run(connection, "ROLLBACK; SET ROLE NONE; SELECT pg_terminate_backend(pg_backend_pid())").await;
     }
 }

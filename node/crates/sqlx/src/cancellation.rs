@@ -6,7 +6,7 @@
 //! sqlx has no way to add a hook to the application's own pool. There, `Db` tags the session before each query of a call
 //! that has a deadline, which costs a round trip.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use outpost_migrate::text::{describe, literal, run, server_error};
 use outpost_postgres::COPY_CHECK;
@@ -16,12 +16,17 @@ use sqlx::{
 };
 use tokio::{runtime::Handle, time::timeout};
 
-use crate::session_tag::{SessionTag, Signal};
+use crate::{
+    session_tag::{SessionTag, Signal},
+    terminator::{Backend, Terminator, When},
+};
 
 /// How long a query can continue after its future has been dropped. It may commit in that time.
 const ABANDONED_QUERY_TIMEOUT: Duration = Duration::from_millis(50);
 /// How long the pool waits for a round trip, such as the rollback of a dropped transaction.
 const ROUND_TRIP_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the pool waits for a session that isn't known to be running a statement of the application.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a connection has to get its name back.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -71,14 +76,38 @@ pub(crate) fn watched(options: PgConnectOptions) -> PgConnectOptions {
 
 /// Returns `false` if a connection that has returned to our own pool has a statement that must be cancelled.
 pub(crate) async fn is_finished(connection: &mut PgConnection, may_have_copy: bool) -> sqlx::Result<bool> {
-    Ok(finish_query(connection).await? && (!may_have_copy || check_copy(connection).await))
+    let is_finished = finish_query(connection).await?;
+    Ok(is_finished && (!may_have_copy || timeout(ROUND_TRIP_TIMEOUT, check_copy(connection)).await == Ok(true)))
+}
+
+/// Like [`is_finished`], but asks the server about a slow rollback or check, so that a hiccup doesn't cost the connection.
+pub(crate) async fn is_session_finished(
+    connection: &mut PgConnection,
+    may_have_copy: bool,
+    backend: Backend,
+    terminator: &Terminator,
+) -> sqlx::Result<bool> {
+    let has_rollback = connection.should_flush();
+    if !finish_query(connection).await? && (!has_rollback || connection.should_flush()) {
+        return Ok(false);
+    }
+    let mut rest = pin!(async { connection.flush().await.is_ok() && (!may_have_copy || check_copy(connection).await) });
+    let wait = async {
+        loop {
+            match timeout(ROUND_TRIP_TIMEOUT, &mut rest).await {
+                Ok(is_finished) => return is_finished,
+                Err(_) => terminator.end(backend, When::Busy).await,
+            }
+        }
+    };
+    Ok(timeout(SILENCE_TIMEOUT, wait).await == Ok(true))
 }
 
 /// Returns `false` if a connection has dropped a `COPY`, which sqlx 0.9 doesn't count as pending.
 ///
 /// If that has ended, sqlx takes its response for that of our query, and would be one response behind from then on.
-async fn check_copy(connection: &mut PgConnection) -> bool {
-    let Ok(Ok(rows)) = timeout(ROUND_TRIP_TIMEOUT, run(connection, COPY_CHECK)).await else { return false };
+pub(crate) async fn check_copy(connection: &mut PgConnection) -> bool {
+    let Ok(rows) = run(connection, COPY_CHECK).await else { return false };
     rows.first().is_some_and(|row| row.try_get("outpost_copy_check").unwrap_or(false))
 }
 
@@ -109,7 +138,9 @@ impl TaggedConnection {
         let rename = format!("SHOW application_name; SET application_name = {}", tag.literal());
         let mut tagged = Self(None);
         let session = tagged.0.insert(TaggedSession { connection, tag, own_name: None, runtime });
-        session.own_name = Some(run(&mut session.connection, &rename).await?[0].try_get(0)?);
+        let rows = run(&mut session.connection, &rename).await?;
+        let is_behind = || sqlx::Error::Protocol("an earlier user of this connection has dropped a `COPY`".into());
+        session.own_name = Some(rows.first().ok_or_else(is_behind)?.try_get("application_name")?);
         Ok(tagged)
     }
 

@@ -17,7 +17,10 @@ use outpost_postgres::PrimaryFollower;
 use outpost_proto::id::{Incarnation, ModuleName};
 use outpost_store::{database::StoreDatabase, schema::qualify};
 use sqlx::{Connection as _, PgConnection, PgPool, Row as _, postgres::PgConnectOptions};
-use tokio::time::{sleep, timeout};
+use tokio::{
+    runtime::Handle,
+    time::{sleep, timeout},
+};
 
 use crate::{
     Db, Migrations, SqlModule,
@@ -87,13 +90,14 @@ pub struct NodeDatabase {
 }
 
 impl NodeDatabase {
-    /// Opens the pool. This must run on the runtime that is to drive its connections.
+    /// Opens the pool. This must run on the runtime that is to drive its connections. `control` cancels queries.
     pub async fn connect(
         program: &SqlProgram<'_>,
         follower: PrimaryFollower,
         settings: &Settings,
+        control: &Handle,
     ) -> Result<Self, DatabaseError> {
-        let mut target = PoolTarget::locate(follower.clone()).await?;
+        let mut target = PoolTarget::locate(follower.clone(), control).await?;
         let pool = match program.pool {
             Some(pool) => pool.clone(),
             None => target.open_pool(settings.sql.max_connections).await?,

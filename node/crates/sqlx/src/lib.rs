@@ -36,6 +36,7 @@ mod pool;
 mod pooler;
 mod schemas;
 mod session_tag;
+mod terminator;
 mod tx;
 
 pub use cron::TxFunction;

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::session_tag::Backend;
+use crate::terminator::Backend;
 
 /// How much later than ours sqlx's time can be. If a thread is preempted for longer, the connection is unknown.
 const TOLERANCE: Duration = Duration::from_millis(1);

@@ -17,14 +17,17 @@ use sqlx::{
     pool::{PoolConnection, PoolConnectionMetadata},
     postgres::{PgConnectOptions, PgPoolOptions},
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::{
+    runtime::Handle,
+    time::{Instant, sleep, timeout},
+};
 
 use crate::{
-    cancellation::{is_finished, is_watched, watch_client, watched},
+    cancellation::{is_finished, is_session_finished, is_watched, watch_client, watched},
     error::DatabaseError,
     loans::{self, Loans},
     permits::DeliveryPermits,
-    session_tag::Backend,
+    terminator::{Backend, Terminator, When},
 };
 
 /// How long a health check waits for a connection.
@@ -94,8 +97,7 @@ struct PrimaryState {
     /// Connections that were opened before this time may lead to a former primary.
     replaced_at: Mutex<Option<Instant>>,
     is_used: AtomicBool,
-    /// The options of new connections, unless those pass through the tunnel.
-    direct: Mutex<Option<Arc<PgConnectOptions>>>,
+    terminator: Terminator,
     loans: Mutex<Loans>,
 }
 
@@ -119,7 +121,7 @@ impl PrimaryState {
     }
 
     async fn set_up(&self, connection: &mut PgConnection) -> sqlx::Result<()> {
-        if self.direct.lock().is_none() {
+        if !self.terminator.is_direct() {
             return watch_client(connection).await;
         }
         let backend = Backend::of(connection).await?;
@@ -156,36 +158,41 @@ impl PrimaryState {
     ) -> sqlx::Result<bool> {
         let created_at = loans::now() - metadata.age;
         let _cancellation = self.follower.track_cancellation();
-        let (backend, is_vouched) = self.loans.lock().take_back(created_at).unzip();
-        let direct = self.direct.lock().clone();
-        let may_have_copy = if direct.is_some() { is_vouched != Some(true) } else { self.follower.needs_copy_check() };
+        let loan = self.loans.lock().take_back(created_at);
         let is_stale = self.is_stale(&metadata);
-        if is_finished(connection, may_have_copy).await? {
-            // We could not end the session of a direct connection that we don't recognize.
-            return Ok(!is_stale && backend.is_some() == direct.is_some());
+        let terminator = &self.terminator;
+        let is_finished = match loan {
+            Some((backend, is_vouched)) => {
+                terminator.watch(backend, is_session_finished(connection, !is_vouched, backend, terminator)).await?
+            }
+            None => is_finished(connection, terminator.is_direct() || self.follower.needs_copy_check()).await?,
+        };
+        if is_finished {
+            return Ok(!is_stale);
         }
         // The pool would first send the connection's remaining bytes, so we give it another one to close.
-        let replacement = timeout(CHECK_TIMEOUT, dead_end.connect()).await.unwrap_or(Err(sqlx::Error::PoolTimedOut));
-        let replaced = replacement.map(|replacement| *connection = replacement);
-        match (direct, backend) {
-            (Some(options), Some(backend)) => backend.terminate(&options).await,
-            (Some(_), None) => {
-                tracing::warn!("failed to find the session of an abandoned query, which may still commit")
-            }
-            (None, _) => {}
+        let replace = async {
+            *connection = timeout(CHECK_TIMEOUT, dead_end.connect()).await.map_err(|_| sqlx::Error::PoolTimedOut)??;
+            Ok(false)
+        };
+        if let Some((backend, _)) = loan {
+            return tokio::join!(replace, terminator.end(backend, When::Always)).0;
         }
-        replaced.map(|()| false)
+        if terminator.is_direct() {
+            tracing::warn!("failed to find the session of an abandoned query, which may still commit");
+        }
+        replace.await
     }
 }
 
 impl PoolTarget {
-    pub(crate) async fn locate(follower: PrimaryFollower) -> Result<Self, DatabaseError> {
+    pub(crate) async fn locate(follower: PrimaryFollower, control: &Handle) -> Result<Self, DatabaseError> {
         let primary = follower.locate().await?;
         let state = Arc::new(PrimaryState {
             follower,
             replaced_at: Mutex::default(),
             is_used: AtomicBool::new(false),
-            direct: Mutex::default(),
+            terminator: Terminator::start(control),
             loans: Mutex::default(),
         });
         Ok(Self { state, primary, is_lost: false, has_failed_over: false, needs_tunnel: None })
@@ -242,7 +249,7 @@ impl PoolTarget {
         self.needs_tunnel = Some(needs_tunnel);
         // With the tunnel, the host is only for messages.
         let options = if needs_tunnel { self.tunnel_options().await?.host(direct.get_host()) } else { watched(direct) };
-        *self.state.direct.lock() = (!needs_tunnel).then(|| Arc::new(options.clone()));
+        self.state.terminator.set_options((!needs_tunnel).then(|| options.clone()));
         Ok(options)
     }
 

@@ -1,16 +1,15 @@
 //! Cancels the statement of a session or ends its transaction, for which sqlx has no method.
 //!
-//! We find the session by an `application_name` that no other has. That also works behind a pooler. The session of a
-//! direct connection can be found by its process ID instead.
+//! We find the session by an `application_name` that no other has. That also works behind a pooler.
 
 use std::{sync::Arc, time::Duration};
 
 use outpost_migrate::text::{literal, run};
-use sqlx::{ConnectOptions as _, Connection as _, PgConnection, Row as _, postgres::PgConnectOptions};
+use sqlx::{ConnectOptions as _, Connection as _, PgConnection, postgres::PgConnectOptions};
 use tokio::time::timeout;
 
 /// A signal would make a commit visible although the synchronous standby that it is waiting for lacks it.
-const MAY_SIGNAL: &str = "wait_event IS DISTINCT FROM 'SyncRep'";
+pub(crate) const MAY_SIGNAL: &str = "wait_event IS DISTINCT FROM 'SyncRep'";
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A way to stop a session, which has no effect if that is in another state.
@@ -54,46 +53,36 @@ impl SessionTag {
                 self.id
             );
         }
-        send(&self.options, &script).await;
+        close(send_signals(None, &self.options, &script).await).await;
     }
 }
 
-/// The server's process for a direct connection.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Backend {
-    pub(crate) pid: i32,
-    /// A Unix time of the server at which the process existed, since a later one can get the same ID.
-    pub(crate) seen_at: f64,
-}
-
-impl Backend {
-    pub(crate) async fn of(connection: &mut PgConnection) -> sqlx::Result<Self> {
-        let rows = run(connection, "SELECT pg_backend_pid(), date_part('epoch', now())").await?;
-        let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
-        Ok(Self { pid: row.try_get(0)?, seen_at: row.try_get(1)? })
-    }
-
-    /// Ends the session, and logs it if that fails.
-    pub(crate) async fn terminate(self, options: &PgConnectOptions) {
-        let Self { pid, seen_at } = self;
-        let script = format!(
-            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
-             WHERE pid = {pid} AND backend_start <= to_timestamp({seen_at}) AND {MAY_SIGNAL};"
-        );
-        send(options, &script).await;
-    }
-}
-
-async fn send(options: &PgConnectOptions, script: &str) {
+/// Runs `script` on `connection` or on a new one, since the pool may have none to spare. Returns that unless it has failed,
+/// which is logged.
+pub(crate) async fn send_signals(
+    connection: Option<PgConnection>,
+    options: &PgConnectOptions,
+    script: &str,
+) -> Option<PgConnection> {
     let send = async {
-        // The pool may have no connection to spare.
-        let mut connection = options.connect().await?;
-        run(&mut connection, &format!("BEGIN; SET LOCAL ROLE NONE; {script} COMMIT")).await?;
-        connection.close().await
+        let mut connection = match connection {
+            Some(connection) => connection,
+            None => options.connect().await?,
+        };
+        run(&mut connection, &format!("BEGIN; SET LOCAL ROLE NONE; {script} COMMIT")).await.map(|_| connection)
     };
-    match timeout(CANCEL_TIMEOUT, send).await {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!(%error, "failed to cancel an abandoned query"),
-        Err(_) => tracing::warn!("failed to cancel an abandoned query, because the server does not respond"),
+    let error = match timeout(CANCEL_TIMEOUT, send).await {
+        Ok(Ok(connection)) => return Some(connection),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "the server does not respond".to_owned(),
+    };
+    tracing::warn!(error, "failed to signal a session, so an abandoned query may still be running");
+    None
+}
+
+pub(crate) async fn close(connection: Option<PgConnection>) {
+    if let Some(connection) = connection {
+        // The session ends either way.
+        let _ = timeout(CANCEL_TIMEOUT, connection.close()).await;
     }
 }

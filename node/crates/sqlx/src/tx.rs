@@ -175,6 +175,11 @@ impl Tx {
         &self.environment.runtime
     }
 
+    /// Returns `false` if the pool is the application's own.
+    pub(crate) fn is_checked_by_pool(&self) -> bool {
+        self.environment.cancels_queries
+    }
+
     /// Discards the messages, and returns the transaction.
     pub(crate) fn abandon(self) -> Transaction<'static, Postgres> {
         self.transaction

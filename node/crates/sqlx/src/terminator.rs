@@ -1,0 +1,136 @@
+//! Ends the sessions of direct connections by their process ID, many at a time over one connection.
+//!
+//! This runs on the control threads. sqlx doesn't yield while it discards rows that arrive faster than it reads them, so
+//! a few dropped queries can block all the workers until their sessions end.
+
+use std::{future::poll_fn, pin::pin, sync::Arc, time::Duration};
+
+use outpost_migrate::text::{literal, run};
+use outpost_postgres::COPY_CHECK;
+use parking_lot::Mutex;
+use sqlx::{PgConnection, Row as _, postgres::PgConnectOptions};
+use tokio::{
+    runtime::Handle,
+    sync::{Notify, oneshot},
+    time::{Instant, timeout},
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::session_tag::{MAY_SIGNAL, close, send_signals};
+
+/// Interval at which blocked threads are looked for, and time after which a thread counts as one.
+const WATCH_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The server's process for a direct connection.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct Backend {
+    pub(crate) pid: i32,
+    /// A Unix time of the server at which the process existed, since a later one can get the same ID.
+    pub(crate) seen_at: f64,
+}
+
+impl Backend {
+    pub(crate) async fn of(connection: &mut PgConnection) -> sqlx::Result<Self> {
+        let rows = run(connection, "SELECT pg_backend_pid(), date_part('epoch', now())").await?;
+        let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
+        Ok(Self { pid: row.try_get(0)?, seen_at: row.try_get(1)? })
+    }
+
+    /// Returns a condition on `pg_stat_activity`.
+    fn select(self, when: When) -> String {
+        let Self { pid, seen_at } = self;
+        let session = format!("pid = {pid} AND backend_start <= to_timestamp({seen_at})");
+        match when {
+            When::Always => session,
+            When::Busy => {
+                format!("{session} AND state = 'active' AND query NOT IN ('ROLLBACK', {})", literal(COPY_CHECK))
+            }
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum When {
+    Always,
+    /// Only if the session is running a statement of the application.
+    Busy,
+}
+
+#[derive(Debug)]
+pub(crate) struct Terminator {
+    shared: Arc<Requests>,
+    _task: AbortOnDropHandle<()>,
+}
+
+/// Both lists have at most one entry for each connection of a pool.
+#[derive(Debug, Default)]
+struct Requests {
+    /// The options of new connections, unless those pass through the tunnel.
+    options: Mutex<Option<Arc<PgConnectOptions>>>,
+    waiting: Mutex<Vec<(Backend, When, oneshot::Sender<()>)>>,
+    on_request: Notify,
+    /// The connections that a thread is reading from, and since when.
+    polled: Mutex<Vec<(Backend, Instant)>>,
+}
+
+impl Terminator {
+    pub(crate) fn start(control: &Handle) -> Self {
+        let shared = Arc::new(Requests::default());
+        Self { _task: AbortOnDropHandle::new(control.spawn(Arc::clone(&shared).serve())), shared }
+    }
+
+    /// Sets the options of direct connections, or `None` if the pool uses the tunnel.
+    pub(crate) fn set_options(&self, options: Option<PgConnectOptions>) {
+        *self.shared.options.lock() = options.map(Arc::new);
+    }
+
+    pub(crate) fn is_direct(&self) -> bool {
+        self.shared.options.lock().is_some()
+    }
+
+    /// Waits until the server has signalled the session. A failure is logged.
+    pub(crate) async fn end(&self, backend: Backend, when: When) {
+        let (done, response) = oneshot::channel();
+        self.shared.waiting.lock().push((backend, when, done));
+        self.shared.on_request.notify_one();
+        let _ = response.await;
+    }
+
+    /// Runs `work` on the connection of `backend`, and ends the session if that blocks the thread.
+    pub(crate) async fn watch<T>(&self, backend: Backend, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        poll_fn(|cx| {
+            self.shared.polled.lock().push((backend, Instant::now()));
+            let poll = work.as_mut().poll(cx);
+            self.shared.polled.lock().retain(|(other, _)| *other != backend);
+            poll
+        })
+        .await
+    }
+}
+
+impl Requests {
+    async fn serve(self: Arc<Self>) {
+        let mut connection = None;
+        loop {
+            let _ = timeout(WATCH_INTERVAL, self.on_request.notified()).await;
+            // Dropping these tells their senders.
+            let requests = std::mem::take(&mut *self.waiting.lock());
+            let mut sessions = Vec::from_iter(requests.iter().map(|&(backend, when, _)| backend.select(when)));
+            for &(backend, since) in self.polled.lock().iter() {
+                if since.elapsed() >= WATCH_INTERVAL {
+                    sessions.push(backend.select(When::Busy));
+                }
+            }
+            let options = self.options.lock().clone();
+            let Some(options) = options.filter(|_| !sessions.is_empty()) else {
+                close(connection.take()).await;
+                continue;
+            };
+            let sessions = sessions.join(" OR ");
+            let script =
+                format!("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE {MAY_SIGNAL} AND ({sessions});");
+            connection = send_signals(connection, &options, &script).await;
+        }
+    }
+}
