@@ -22,8 +22,8 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// Length of the HTTP/2 connection preface. Any HTTP/1.1 request with a `Host` header is at least this long.
-const PREFACE: usize = 24;
+/// The HTTP/2 connection preface.
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// How long to wait on shutdown for a silent client to finish reading and close the connection.
 const LINGER: Duration = Duration::from_secs(5);
@@ -33,8 +33,8 @@ const LINGER: Duration = Duration::from_secs(5);
 const MAX_LINGER_BYTES: usize = 1 << 20;
 
 pin_project! {
-    /// A stream that times out unless its first 24 bytes arrive promptly, because hyper applies no timeout while it
-    /// detects the HTTP version.
+    /// A stream that times out unless its HTTP version shows promptly, because hyper applies no timeout while it
+    /// detects that.
     ///
     /// Shutting down the stream performs a lingering close, reading until the peer closes its side. If the socket were
     /// closed while the peer is still sending (even just acknowledgements), the OS would reset the connection and
@@ -42,7 +42,7 @@ pin_project! {
     pub(crate) struct WatchedStream<S> {
         #[pin]
         stream: S,
-        missing: usize,
+        missing: &'static [u8],
         limit: Option<Pin<Box<Sleep>>>,
         io_count: Arc<AtomicUsize>,
         preface_received: CancellationToken,
@@ -80,7 +80,7 @@ impl<S> WatchedStream<S> {
     /// Wraps `stream`.
     ///
     /// `io_count` is a counter of reads and writes that is shared by all connections. `preface_received` is cancelled
-    /// once the first 24 bytes have arrived.
+    /// once the HTTP version is known.
     pub(crate) fn new(
         stream: S,
         settings: &IngressSettings,
@@ -132,8 +132,9 @@ impl<S: AsyncRead> AsyncRead for WatchedStream<S> {
             this.io_count.fetch_add(1, Ordering::Relaxed);
         }
         if let Some(limit) = this.limit {
-            *this.missing = this.missing.saturating_sub(buf.filled().len() - before);
-            if *this.missing == 0 {
+            // Anything but the start of the preface ends the detection. A whole HTTP/1.0 request can be shorter than that.
+            *this.missing = this.missing.strip_prefix(&buf.filled()[before..]).unwrap_or_default();
+            if this.missing.is_empty() {
                 *this.limit = None;
                 this.preface_received.cancel();
             } else if read.is_pending() && limit.as_mut().poll(cx).is_ready() {
@@ -203,6 +204,18 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn read_only_times_out_while_the_version_is_unknown() {
+        for (start, times_out) in [(&b"GET / HTTP/1.0\r\n\r\n"[..], false), (PREFACE, false), (&PREFACE[..23], true)] {
+            let (mut client, server) = duplex(100);
+            let mut server =
+                WatchedStream::new(server, &IngressSettings::default(), Arc::default(), CancellationToken::new());
+            client.write_all(start).await.unwrap();
+            let read = tokio::time::timeout(Duration::from_secs(60), server.read_to_end(&mut Vec::new())).await;
+            assert_eq!(read.is_ok(), times_out, "{}", start.escape_ascii());
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn write_times_out_only_after_client_stops_reading() {
