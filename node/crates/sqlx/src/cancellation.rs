@@ -94,9 +94,11 @@ pub(crate) async fn is_session_finished(
     let mut rest = pin!(async { connection.flush().await.is_ok() && (!may_have_copy || check_copy(connection).await) });
     let wait = async {
         loop {
-            match timeout(ROUND_TRIP_TIMEOUT, &mut rest).await {
-                Ok(is_finished) => return is_finished,
-                Err(_) => terminator.end(backend, When::Busy).await,
+            if let Ok(is_finished) = timeout(ROUND_TRIP_TIMEOUT, &mut rest).await {
+                return is_finished;
+            }
+            if !terminator.end(backend, When::Busy).await {
+                return false;
             }
         }
     };

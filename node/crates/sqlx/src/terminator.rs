@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use sqlx::{PgConnection, Row as _, postgres::PgConnectOptions};
 use tokio::{
     runtime::Handle,
-    sync::{Notify, oneshot},
+    sync::{mpsc, oneshot},
     time::{Instant, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -20,6 +20,8 @@ use crate::session_tag::{MAY_SIGNAL, close, send_signals};
 
 /// Interval at which blocked threads are looked for, and time after which a thread counts as one.
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
+/// Maximum number of requests that wait, and that one statement serves.
+const MAX_REQUESTS: usize = 256;
 
 /// The server's process for a direct connection.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -58,25 +60,28 @@ pub(crate) enum When {
 
 #[derive(Debug)]
 pub(crate) struct Terminator {
-    shared: Arc<Requests>,
+    shared: Arc<Sessions>,
+    requests: mpsc::Sender<Request>,
     _task: AbortOnDropHandle<()>,
 }
 
-/// Both lists have at most one entry for each connection of a pool.
+/// Dropping the sender says that the request has been served.
+type Request = (Backend, When, oneshot::Sender<()>);
+
 #[derive(Debug, Default)]
-struct Requests {
+struct Sessions {
     /// The options of new connections, unless those pass through the tunnel.
     options: Mutex<Option<Arc<PgConnectOptions>>>,
-    waiting: Mutex<Vec<(Backend, When, oneshot::Sender<()>)>>,
-    on_request: Notify,
     /// The connections that a thread is reading from, and since when.
     polled: Mutex<Vec<(Backend, Instant)>>,
 }
 
 impl Terminator {
     pub(crate) fn start(control: &Handle) -> Self {
-        let shared = Arc::new(Requests::default());
-        Self { _task: AbortOnDropHandle::new(control.spawn(Arc::clone(&shared).serve())), shared }
+        let shared = Arc::new(Sessions::default());
+        let (requests, receiver) = mpsc::channel(MAX_REQUESTS);
+        let task = control.spawn(Arc::clone(&shared).serve(receiver));
+        Self { shared, requests, _task: AbortOnDropHandle::new(task) }
     }
 
     /// Sets the options of direct connections, or `None` if the pool uses the tunnel.
@@ -88,12 +93,12 @@ impl Terminator {
         self.shared.options.lock().is_some()
     }
 
-    /// Waits until the server has signalled the session. A failure is logged.
-    pub(crate) async fn end(&self, backend: Backend, when: When) {
+    /// Waits until the server has signalled the session, or that has failed. Returns `false` if the node has stopped.
+    pub(crate) async fn end(&self, backend: Backend, when: When) -> bool {
         let (done, response) = oneshot::channel();
-        self.shared.waiting.lock().push((backend, when, done));
-        self.shared.on_request.notify_one();
+        let is_running = self.requests.send((backend, when, done)).await.is_ok();
         let _ = response.await;
+        is_running
     }
 
     /// Runs `work` on the connection of `backend`, and ends the session if that blocks the thread.
@@ -109,13 +114,14 @@ impl Terminator {
     }
 }
 
-impl Requests {
-    async fn serve(self: Arc<Self>) {
+impl Sessions {
+    async fn serve(self: Arc<Self>, mut receiver: mpsc::Receiver<Request>) {
         let mut connection = None;
         loop {
-            let _ = timeout(WATCH_INTERVAL, self.on_request.notified()).await;
-            // Dropping these tells their senders.
-            let requests = std::mem::take(&mut *self.waiting.lock());
+            let mut requests = Vec::new();
+            if timeout(WATCH_INTERVAL, receiver.recv_many(&mut requests, MAX_REQUESTS)).await == Ok(0) {
+                return;
+            }
             let mut sessions = Vec::from_iter(requests.iter().map(|&(backend, when, _)| backend.select(when)));
             for &(backend, since) in self.polled.lock().iter() {
                 if since.elapsed() >= WATCH_INTERVAL {
