@@ -163,7 +163,8 @@ impl PrimaryState {
         let terminator = &self.terminator;
         let is_finished = match loan {
             Some((backend, is_vouched)) => {
-                terminator.watch(backend, is_session_finished(connection, !is_vouched, backend, terminator)).await?
+                let is_finished = is_session_finished(connection, !is_vouched, backend, terminator);
+                terminator.watch(backend, is_finished).await.unwrap_or(Ok(false))?
             }
             None => is_finished(connection, terminator.is_direct() || self.follower.needs_copy_check()).await?,
         };

@@ -3,7 +3,7 @@
 //! This runs on the control threads. sqlx doesn't yield while it discards rows that arrive faster than it reads them, so
 //! a few dropped queries can block all the workers until their sessions end.
 
-use std::{future::poll_fn, pin::pin, sync::Arc, time::Duration};
+use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
 
 use outpost_migrate::text::{literal, run};
 use outpost_postgres::COPY_CHECK;
@@ -101,14 +101,17 @@ impl Terminator {
         is_running
     }
 
-    /// Runs `work` on the connection of `backend`, and ends the session if that blocks the thread.
-    pub(crate) async fn watch<T>(&self, backend: Backend, work: impl Future<Output = T>) -> T {
+    /// Runs `work` on the connection of `backend`. If that blocks the thread, this ends the session and returns `None`.
+    pub(crate) async fn watch<T>(&self, backend: Backend, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
         poll_fn(|cx| {
             self.shared.polled.lock().push((backend, Instant::now()));
             let poll = work.as_mut().poll(cx);
-            self.shared.polled.lock().retain(|(other, _)| *other != backend);
-            poll
+            let mut polled = self.shared.polled.lock();
+            // The signal may still be on its way, so nobody else must get the connection.
+            let Some(index) = polled.iter().position(|(other, _)| *other == backend) else { return Poll::Ready(None) };
+            polled.swap_remove(index);
+            poll.map(Some)
         })
         .await
     }
@@ -123,10 +126,8 @@ impl Sessions {
                 return;
             }
             let mut sessions = Vec::from_iter(requests.iter().map(|&(backend, when, _)| backend.select(when)));
-            for &(backend, since) in self.polled.lock().iter() {
-                if since.elapsed() >= WATCH_INTERVAL {
-                    sessions.push(backend.select(When::Busy));
-                }
+            for (backend, _) in self.polled.lock().extract_if(.., |(_, since)| since.elapsed() >= WATCH_INTERVAL) {
+                sessions.push(backend.select(When::Always));
             }
             let options = self.options.lock().clone();
             let Some(options) = options.filter(|_| !sessions.is_empty()) else {
