@@ -97,9 +97,8 @@ impl App {
         let settings = &configuration.settings;
         let located = store_url::locate(settings.store.url.expose(), configuration);
         let follower = self.require_postgres(located.ok().and_then(|located| located.follower), settings)?;
-        Ok(NodeDatabase::connect(&self.sql_program(), follower, settings, &tokio::runtime::Handle::current())
-            .await?
-            .db())
+        let runtime = tokio::runtime::Handle::current();
+        Ok(NodeDatabase::connect(&self.sql_program(), follower, settings, &runtime).await?.db())
     }
 
     pub(super) fn require_postgres(

@@ -78,7 +78,7 @@ impl Drop for AttemptTx {
 
 /// Ends the session if the attempt has dropped a `COPY`. That is the only way to make the application's pool close it.
 async fn end_if_behind(connection: &mut PgConnection) {
-    // The check would fail in a transaction that has. Any response can be that of an earlier statement.
+    // The check needs a transaction that hasn't failed. We ignore the response, which may be that of an earlier statement.
     let _ = run(connection, "ROLLBACK AND CHAIN").await;
     if !check_copy(connection).await {
         let _ = run(connection, "ROLLBACK; SET ROLE NONE; SELECT pg_terminate_backend(pg_backend_pid())").await;

@@ -76,8 +76,10 @@ pub(crate) fn watched(options: PgConnectOptions) -> PgConnectOptions {
 
 /// Returns `false` if a connection that has returned to our own pool has a statement that must be cancelled.
 pub(crate) async fn is_finished(connection: &mut PgConnection, may_have_copy: bool) -> sqlx::Result<bool> {
-    let is_finished = finish_query(connection).await?;
-    Ok(is_finished && (!may_have_copy || timeout(ROUND_TRIP_TIMEOUT, check_copy(connection)).await == Ok(true)))
+    if !finish_query(connection).await? {
+        return Ok(false);
+    }
+    Ok(!may_have_copy || timeout(ROUND_TRIP_TIMEOUT, check_copy(connection)).await == Ok(true))
 }
 
 /// Like [`is_finished`], but asks the server about a slow rollback or check, so that a hiccup doesn't cost the connection.

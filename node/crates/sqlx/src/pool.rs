@@ -161,14 +161,14 @@ impl PrimaryState {
         let loan = self.loans.lock().take_back(created_at);
         let is_stale = self.is_stale(&metadata);
         let terminator = &self.terminator;
-        let is_finished = match loan {
+        let is_idle = match loan {
             Some((backend, is_vouched)) => {
-                let is_finished = is_session_finished(connection, !is_vouched, backend, terminator);
-                terminator.watch(backend, is_finished).await.unwrap_or(Ok(false))?
+                let finish = is_session_finished(connection, !is_vouched, backend, terminator);
+                terminator.watch(backend, finish).await.unwrap_or(Ok(false))?
             }
             None => is_finished(connection, terminator.is_direct() || self.follower.needs_copy_check()).await?,
         };
-        if is_finished {
+        if is_idle {
             return Ok(!is_stale);
         }
         // The pool would first send the connection's remaining bytes, so we give it another one to close.

@@ -129,9 +129,12 @@ impl Sessions {
             for (backend, _) in self.polled.lock().extract_if(.., |(_, since)| since.elapsed() >= WATCH_INTERVAL) {
                 sessions.push(backend.select(When::Always));
             }
-            let options = self.options.lock().clone();
-            let Some(options) = options.filter(|_| !sessions.is_empty()) else {
+            if sessions.is_empty() {
                 close(connection.take()).await;
+                continue;
+            }
+            let Some(options) = self.options.lock().clone() else {
+                // The pool has switched to the tunnel, so these sessions belong to a former primary.
                 continue;
             };
             let sessions = sessions.join(" OR ");
