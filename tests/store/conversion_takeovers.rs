@@ -96,7 +96,15 @@ async fn data_directory_in_the_default_place_is_read_on_postgres() {
     unpack("postgres", &fleet.dir().join(".outpost-data/another-cluster"));
     unpack("sagas-postgres", &fleet.dir().join(".outpost-data/store-n1"));
     fleet.start(0);
-    let view = fleet.until(0, "the converted store", START, all_served).await;
+    // The archive's jobs are overdue, so the status is only clean until the node has counted them.
+    let view = fleet
+        .until(0, "the jobs of the paused method", START, |view| {
+            let is_reported =
+                view.problems.iter().any(|problem| problem.contains("`steps.v1.Provider/Notify` is paused"));
+            let mut hosts = view.modules.iter().flat_map(|module| &module.hosts);
+            is_reported && hosts.any(|host| host.state == "serving")
+        })
+        .await;
     let paused = Vec::from_iter(view.paused_methods.iter().map(|paused| &paused.method));
     assert_eq!(paused, ["/steps.v1.Provider/Notify", "/steps.v1.Sender/Finished"]);
 }
