@@ -44,7 +44,7 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Create a new project.
     ///
-    /// The project has two modules, a durable entity, a web page and a test.
+    /// By default, the project has a SQL table, a background job, a live page and a test.
     #[command(after_help = with_codes(new::EXAMPLES))]
     New(NewArgs),
     /// Build a project and run it as a local cluster.

@@ -64,7 +64,7 @@ pub(crate) enum JobCommand {
 }
 
 /// The filters that `list`, `retry` and `cancel` share.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Clone, Default, Args)]
 #[group(id = "filter")]
 pub(crate) struct FilterArgs {
     /// Filter by the method that runs the job or receives the call, as SERVICE/METHOD. The service's package is optional.
@@ -82,6 +82,21 @@ pub(crate) struct FilterArgs {
     /// Filter by the name of a reminder or cron job of --module.
     #[arg(long, requires = "module", conflicts_with = "method", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) name: Option<String>,
+}
+
+impl FilterArgs {
+    /// Returns the filters as they would be typed into a shell.
+    pub(crate) fn to_command_line(&self) -> String {
+        let Self { method, module, kind, key, name } = self;
+        let mut arguments = Vec::new();
+        for (flag, value) in [("method", method), ("module", module), ("kind", kind), ("key", key), ("name", name)] {
+            let Some(value) = value else { continue };
+            let separator = if value.starts_with('-') { '=' } else { ' ' };
+            let value = shlex::Quoter::new().allow_nul(true).quote(value).expect("only NUL cannot be quoted");
+            arguments.push(format!("--{flag}{separator}{value}"));
+        }
+        arguments.join(" ")
+    }
 }
 
 const LIST_EXAMPLES: &str = "\

@@ -5,7 +5,11 @@ use outpost_proto::admin::v1::{
 };
 use serde_json::json;
 
-use super::{cron_name, require_complete, selection::DeliverySelection, send_change};
+use super::{
+    cron_name, require_complete,
+    selection::{DeliverySelection, check_name},
+    send_change,
+};
 use crate::{
     admin::Admin,
     args::{common::DataOutput, job::JobChangeArgs},
@@ -64,6 +68,7 @@ fn triggered(job: &Job) -> String {
 }
 
 async fn change_matches(admin: &Admin, args: &JobChangeArgs, action: Action, out: &mut Output) -> Result<(), CliError> {
+    check_name(admin, &args.filter).await?;
     let selection = DeliverySelection::resolve(admin, &args.filter).await?;
     let changed = selection.change(admin, action, &author(&args.change), &args.reason.text).await?;
     if args.change.output == DataOutput::Json {
@@ -78,9 +83,14 @@ async fn change_matches(admin: &Admin, args: &JobChangeArgs, action: Action, out
     if changed.count > 0 {
         return Ok(());
     }
+    let is_named = args.filter.method.is_some() || args.filter.name.is_some();
     let (what, hint) = match action {
         Action::Retry => ("dead letters", "; to retry jobs that are waiting for their next attempt, add --pending"),
-        Action::Discard => ("dead letters", "; to cancel jobs that are still being retried, add --pending"),
+        Action::Discard if is_named => ("dead letters", "; to cancel jobs that are still being retried, add --pending"),
+        Action::Discard => (
+            "dead letters",
+            "; to cancel jobs that are still being retried, select them with --method or --name, and add --pending",
+        ),
         Action::RetryPending => ("failed jobs", ""),
         Action::DiscardPending => ("jobs", ""),
     };

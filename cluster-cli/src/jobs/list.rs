@@ -16,7 +16,7 @@ use tonic::Code;
 
 use super::{
     fetch, require_complete,
-    selection::{DeliverySelection, delivery_filter},
+    selection::{DeliverySelection, check_name, delivery_filter},
     summary::DeliverySummary,
 };
 use crate::{
@@ -39,15 +39,22 @@ struct JobListing {
     jobs: Vec<Job>,
     /// Whether more jobs may match than `jobs` holds.
     is_truncated: bool,
-    /// The reminders and failed calls that are not in `jobs`.
+    /// The reminders and the failed calls that have no ID.
     deliveries: Vec<Delivery>,
-    /// Number of matching deliveries, regardless of the limit.
-    total_deliveries: u64,
+    /// Number of matching reminders, cron jobs and failures, with or without an ID, regardless of the limit.
+    total: u64,
+    /// The failed jobs that a large backlog has pushed out of `jobs`. Less is known about them, so only the table has them.
+    #[serde(skip)]
+    displaced: Vec<Delivery>,
+    /// Whether the limit has left out reminders or failures.
+    #[serde(skip)]
+    has_more_deliveries: bool,
     problems: Vec<String>,
 }
 
 pub(super) async fn run(args: &JobListArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.list.node).await?;
+    check_name(&admin, &args.filter).await?;
     let FilterArgs { method, module, kind, key, .. } = &args.filter;
     let state = args.state.as_deref().and_then(JobState::from_name);
     let mut summary = None;
@@ -80,7 +87,7 @@ pub(super) async fn run(args: &JobListArgs, out: &mut Output) -> Result<(), CliE
                 all.extend(fields);
             }
             let has_backlog = summary.is_some_and(|summary| summary.methods.iter().any(|it| it.calls.pending > 0));
-            sections.push(listing.text(args.list.limit.into(), has_backlog));
+            sections.push(listing.text(args, has_backlog));
             listing.problems
         }
         // Backlogs need neither the `operate` scope nor the store, so show them even if the jobs can't be listed.
@@ -111,26 +118,44 @@ impl JobListing {
             Err(error) if error.has_code(Code::NotFound) && !selection.is_empty() => JobsResponse::default(),
             result => result?,
         };
-        let mut listed = match selection.list(admin, state == Some(JobState::DeadLetter), args.list.limit).await {
+        let listed = match selection.list(admin, state == Some(JobState::DeadLetter), args.list.limit).await {
             // The operator may have access to a method's jobs, but not to the module that sends it events.
             Err(CliError::Server(error)) if args.filter.module.is_none() => {
                 return Ok(Self { jobs, is_truncated, problems: vec![error.to_string()], ..Self::default() });
             }
             result => result?,
         };
-        let unlisted = listed.total.saturating_sub(listed.deliveries.len() as u64);
-        listed.deliveries.retain(|delivery| match job_id(delivery) {
-            None => state != Some(JobState::Scheduled) || !delivery.is_dead_letter,
-            // This finds the failed jobs that a large backlog has pushed off the page.
-            Some(id) => is_truncated && state != Some(JobState::Scheduled) && jobs.iter().all(|job| job.id != id),
-        });
-        let total_deliveries = unlisted + listed.deliveries.len() as u64;
-        Ok(Self { jobs, is_truncated, deliveries: listed.deliveries, total_deliveries, problems: listed.problems })
+        let mut listing = Self {
+            jobs,
+            is_truncated,
+            total: listed.total,
+            has_more_deliveries: listed.total > listed.deliveries.len() as u64,
+            problems: listed.problems,
+            ..Self::default()
+        };
+        let only_scheduled = state == Some(JobState::Scheduled);
+        if only_scheduled {
+            listing.total = listing.total.saturating_sub(selection.list(admin, true, 1).await?.total);
+        }
+        for delivery in listed.deliveries {
+            if only_scheduled && delivery.is_dead_letter {
+                continue;
+            }
+            let Some(id) = job_id(&delivery) else {
+                listing.deliveries.push(delivery);
+                continue;
+            };
+            if is_truncated && !only_scheduled && listing.jobs.iter().all(|job| job.id != id) {
+                listing.displaced.push(delivery);
+            }
+        }
+        Ok(listing)
     }
 
-    fn text(&self, limit: usize, has_backlog: bool) -> String {
+    fn text(&self, args: &JobListArgs, has_backlog: bool) -> String {
+        let limit = args.list.limit.into();
         let mut rows: Vec<JobRow> = self.jobs.iter().map(JobRow::of_job).collect();
-        rows.extend(self.deliveries.iter().map(JobRow::of_delivery));
+        rows.extend(self.deliveries.iter().chain(&self.displaced).map(JobRow::of_delivery));
         if rows.is_empty() && self.is_truncated {
             return "the first jobs belong to modules that you have no permission for; add --module\n".to_owned();
         }
@@ -141,13 +166,13 @@ impl JobListing {
             return "no matching jobs found\n".to_owned();
         }
         rows.sort_by_key(JobRow::rank);
-        let has_more = self.is_truncated || rows.len() > limit || self.total_deliveries > self.deliveries.len() as u64;
+        let has_more = self.is_truncated || rows.len() > limit || self.has_more_deliveries;
         let mut text = table(HEADERS, rows.iter().take(limit).map(JobRow::cells));
         if has_more {
             text += "more not shown; raise --limit, or filter with --state, --method or --key\n";
         }
         let dead_letters = rows.iter().filter(|row| row.job.state == JobState::DeadLetter.as_str());
-        for filter in dead_letters.map(JobRow::filter).collect::<BTreeSet<_>>() {
+        for filter in dead_letters.map(|row| row.filter(&args.filter)).collect::<BTreeSet<_>>() {
             text += &format!(
                 "to resolve dead letters, run `outpost job retry {filter}` or `outpost job cancel {filter}`\n"
             );
@@ -233,12 +258,17 @@ impl JobRow {
         }
     }
 
-    /// Returns the arguments that select this row, along with the others of its method or kind.
-    fn filter(&self) -> String {
-        if self.kind == DeliveryKind::Call.as_str() || self.kind == DeliveryKind::Job.as_str() {
-            return format!("--method {}", self.job.method.trim_start_matches('/'));
+    /// Returns the arguments that select this row, along with the others of its method or kind that match `listed`.
+    fn filter(&self, listed: &FilterArgs) -> String {
+        let mut filter = listed.clone();
+        let has_method = self.kind == DeliveryKind::Call.as_str() || self.kind == DeliveryKind::Job.as_str();
+        if has_method && listed.name.is_none() {
+            filter.method = Some(self.job.method.trim_start_matches('/').to_owned());
+        } else {
+            filter.module = Some(self.job.module.clone());
+            filter.kind = Some(self.kind.clone());
         }
-        format!("--module {} --kind {}", self.job.module, self.kind)
+        filter.to_command_line()
     }
 
     fn cells(&self) -> [String; 10] {

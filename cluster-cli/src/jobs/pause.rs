@@ -6,6 +6,7 @@ use outpost_proto::{
 };
 use serde_json::json;
 
+use super::cron_name;
 use crate::{
     admin::Admin,
     args::{common::DataOutput, job::PauseArgs},
@@ -16,6 +17,13 @@ use crate::{
 };
 
 pub(super) async fn run(args: &PauseArgs, paused: bool, out: &mut Output) -> Result<(), CliError> {
+    if let Some(id) = &args.method
+        && cron_name(id).is_some()
+    {
+        return Err(CliError::InvalidInput(format!(
+            "a single cron job cannot be paused; use --all, or run `outpost job cancel {id}` to skip its next run"
+        )));
+    }
     let admin = Admin::connect(&args.change.node).await?;
     let request = PauseMethodRequest {
         method: if args.all { ALL_DELIVERIES.to_owned() } else { args.method.clone().unwrap_or_default() },

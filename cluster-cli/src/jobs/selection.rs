@@ -20,6 +20,17 @@ pub(super) fn delivery_filter(args: &FilterArgs) -> DeliveryFilter {
     }
 }
 
+/// Refuses a method in `--name`, which would match nothing.
+pub(super) async fn check_name(admin: &Admin, args: &FilterArgs) -> Result<(), CliError> {
+    let Some(name) = args.name.as_ref().filter(|name| name.contains('/')) else { return Ok(()) };
+    let summary = DeliverySummary::fetch(admin).await?;
+    let Some(queue) = summary.queue(name)? else { return Ok(()) };
+    Err(CliError::InvalidInput(format!(
+        "--name selects a reminder or a cron job, but `{name}` is a method; use --method {}",
+        queue.name()
+    )))
+}
+
 /// A selection of deliveries, translated into admin API parameters.
 #[derive(Debug, Default)]
 pub(crate) struct DeliverySelection {

@@ -14,7 +14,7 @@ use auctions::{
     v1::{AuctionHandle, BidRequest, auction_server::AuctionCall},
 };
 use futures_util::future::try_join_all;
-use outpost::{App, BoxError, ConfigSources, Context, JobQueue, Module, RestartPolicy};
+use outpost::{App, BoxError, ConfigSources, Context, JobQueue, Module, Queue, RestartPolicy};
 use outpost_credentials::token::Token;
 use serde_json::{Value, json};
 
@@ -322,10 +322,16 @@ async fn cancel_with_pending_includes_the_healthy_jobs_of_a_method() {
 #[tokio::test]
 async fn jobs_are_listed_retried_and_cancelled_by_method() {
     let cli = start_with_dead_jobs().await;
-    for filter in ["--method=Auction/Bid", "--state=dead-letter", "--module=auctions", "--kind=job", "--limit=10"] {
+    for (filter, kept) in [
+        ("--method=Auction/Bid", ""),
+        ("--state=dead-letter", ""),
+        ("--module=auctions", " --module auctions"),
+        ("--kind=job", " --kind job"),
+        ("--limit=10", ""),
+    ] {
         let listed = cli.run(&["job", "list", filter]).await.ok();
         assert_eq!(listed.matches("Auction/Bid  dead-letter").count(), 2, "each job has one row: {listed}");
-        assert!(listed.contains("`outpost job retry --method auctions.v1.Auction/Bid`"), "{listed}");
+        assert!(listed.contains(&format!("`outpost job retry --method auctions.v1.Auction/Bid{kept}`")), "{listed}");
     }
     let listed: Value =
         cli.run(&["job", "list", "--kind", "job", "--limit", "2", "-o", "json"]).await.ok().parse().unwrap();
@@ -341,6 +347,64 @@ async fn jobs_are_listed_retried_and_cancelled_by_method() {
     wait_for_queue(&cli, BID, "dead_letters", 1).await;
     assert_eq!(cli.run(&["job", "cancel", "--method", "Auction/Bid"]).await.ok(), "cancelled 1 job\n");
     assert_eq!(cli.run(&["job", "list", "--state=dead-letter"]).await.ok(), "no matching jobs found\n");
+}
+
+struct Payments;
+
+#[outpost::service]
+impl Payments {
+    pub async fn charge(&self, tenant: String) -> outpost::Result<()> {
+        Err(tonic::Status::unavailable(format!("the bank of {tenant} is down")).into())
+    }
+}
+
+#[tokio::test]
+async fn suggested_command_keeps_the_filters_of_the_list() {
+    async fn charge_tenants(jobs: JobQueue<PaymentsHandle>) -> Result<(), BoxError> {
+        for tenant in ["-ada's shop", "acme"] {
+            jobs.enqueue(PaymentsCall::charge(tenant.to_owned())).await?;
+        }
+        Ok(())
+    }
+    let queue = Queue::of::<PaymentsChargeArgs>().key(|args| args.tenant.clone()).max_attempts(1);
+    let payments = Module::service("payments", || Payments).queue(queue);
+    let app = App::new("shop", "1.0.0").add(payments).add(Module::worker("billing", charge_tenants));
+    let sources = ConfigSources::on_free_ports().set("store.url", "sqlite::memory:");
+    let cli = Shop { node: app.start(&sources).await.unwrap() };
+    wait_for_queue(&cli, "/Payments/charge", "dead_letters", 2).await;
+
+    let listed = cli.run(&["job", "list", "--state=dead-letter", "--key=-ada's shop"]).await.ok();
+    let command = listed.split('`').find(|text| text.starts_with("outpost job cancel")).unwrap();
+    let words = shlex::split(command).unwrap();
+    let arguments: Vec<&str> = words.iter().skip(1).map(String::as_str).collect();
+    assert_eq!(cli.run(&arguments).await.ok(), "cancelled 1 job\n", "{command}");
+    assert!(cli.run(&["job", "list", "--state=dead-letter"]).await.ok().contains("acme"));
+}
+
+#[tokio::test]
+async fn json_has_each_job_in_one_list_and_a_total_that_ignores_the_limit() {
+    let cli = start_with_dead_jobs().await;
+    for (limit, listed_jobs) in [("--limit=1", 1), ("--limit=10", 2)] {
+        let listed = cli.run(&["job", "list", "--state=dead-letter", limit, "-o", "json"]).await.ok();
+        let listed: Value = listed.parse().unwrap();
+        assert_eq!(listed["jobs"].as_array().unwrap().len(), listed_jobs);
+        assert_eq!([&listed["deliveries"], &listed["total"]], [&json!([]), &json!(2)], "{listed}");
+    }
+    let listed = cli.run(&["job", "list", "--method=Auction/Bid", "--state=scheduled", "-o", "json"]).await.ok();
+    assert_eq!(listed.parse::<Value>().unwrap()["total"], 0, "{listed}");
+}
+
+#[tokio::test]
+async fn mistaken_selection_is_refused_with_one_that_works() {
+    let cli = start_with_dead_jobs().await;
+    for command in ["list", "retry", "cancel"] {
+        let error = cli.run(&["job", command, "--module=auctions", "--name=Auction/Bid"]).await.failed(2);
+        assert!(error.contains("use --method auctions.v1.Auction/Bid"), "{error}");
+    }
+    let error = cli.run(&["job", "cancel", "--module=specials", "--all"]).await.failed(1);
+    assert!(error.contains("select them with --method or --name, and add --pending"), "{error}");
+    let error = cli.run(&["job", "pause", "cron:specials:nightly"]).await.failed(2);
+    assert!(error.contains("outpost job cancel cron:specials:nightly"), "{error}");
 }
 
 #[tokio::test]
