@@ -13,6 +13,8 @@ mod doubles;
 #[cfg(feature = "entities")]
 mod entities;
 mod jobs;
+#[cfg(not(feature = "entities"))]
+mod no_entities;
 pub(crate) mod program;
 mod public;
 #[cfg(feature = "sqlx")]

@@ -25,7 +25,8 @@ pub(super) enum LocationError {
     InvalidPostgresUrl(#[from] outpost_postgres::UrlError),
     #[cfg(not(feature = "sqlite"))]
     #[error(
-        "SQLite support is disabled; enable the `sqlite` feature of `outpost-rs`, or set `store.url` to a PostgreSQL database"
+        "SQLite support is disabled; set `store.url` to a PostgreSQL database (`DATABASE_URL` is enough if the program \
+         uses SQL or jobs), or enable the `sqlite` feature of `outpost-rs`"
     )]
     SqliteDisabled,
     #[cfg(not(feature = "postgres"))]
