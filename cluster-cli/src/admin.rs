@@ -61,7 +61,17 @@ impl Admin {
         what: &'static str,
         request: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, CliError> {
-        let response = with_timeout(REQUEST_TIMEOUT, what, CHANGE_REMEDY, request).await?;
+        self.ask_within(REQUEST_TIMEOUT, what, request).await
+    }
+
+    /// Like [`Admin::ask`], but for a change that can take up to `limit`.
+    pub(crate) async fn ask_within<T>(
+        &self,
+        limit: Duration,
+        what: &'static str,
+        request: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, CliError> {
+        let response = with_timeout(limit, what, CHANGE_REMEDY, request).await?;
         response.map(Response::into_inner).map_err(|status| self.error(&status))
     }
 

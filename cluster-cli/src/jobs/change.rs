@@ -1,9 +1,16 @@
 //! The `job retry` and `job cancel` commands, which act on one job or on everything that matches a filter.
 
+use std::{
+    convert::Infallible,
+    io::{self, Write as _},
+    time::Duration,
+};
+
 use outpost_proto::admin::v1::{
     ChangeJobRequest, Job, RunJobRequest, change_deliveries_request::Action, change_job_request::Action as JobAction,
 };
 use serde_json::json;
+use tokio::time::{Instant, sleep};
 
 use super::{
     cron_name, require_complete,
@@ -18,6 +25,8 @@ use crate::{
     output::Output,
     text::count,
 };
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(args: &JobChangeArgs, action: Action, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.change.node).await?;
@@ -70,7 +79,11 @@ fn triggered(job: &Job) -> String {
 async fn change_matches(admin: &Admin, args: &JobChangeArgs, action: Action, out: &mut Output) -> Result<(), CliError> {
     check_name(admin, &args.filter).await?;
     let selection = DeliverySelection::resolve(admin, &args.filter).await?;
-    let changed = selection.change(admin, action, &author(&args.change), &args.reason.text).await?;
+    let author = author(&args.change);
+    let changed = tokio::select! {
+        result = selection.change(admin, action, &author, &args.reason.text) => result?,
+        never = report_progress() => match never {},
+    };
     if args.change.output == DataOutput::Json {
         out.print_json(&json!(changed)).await?;
     } else if changed.count > 0 {
@@ -99,4 +112,12 @@ async fn change_matches(admin: &Admin, args: &JobChangeArgs, action: Action, out
         message += "; to select calls by their receiver, omit --module and use --method";
     }
     Err(CliError::Failed(message))
+}
+
+async fn report_progress() -> Infallible {
+    let started_at = Instant::now();
+    loop {
+        sleep(PROGRESS_INTERVAL).await;
+        let _ = writeln!(io::stderr(), "still updating the matching jobs after {} s", started_at.elapsed().as_secs());
+    }
 }

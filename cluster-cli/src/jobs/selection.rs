@@ -1,6 +1,6 @@
 //! Finds the modules that hold the deliveries selected by an operator, and sends requests to each of them.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::future::join_all;
 use outpost_proto::admin::v1::{
@@ -11,6 +11,9 @@ use tonic::Code;
 
 use super::summary::{DeliverySummary, unserved};
 use crate::{admin::Admin, args::job::FilterArgs, error::CliError, names};
+
+/// Slightly longer than a node works on a change, so that its own error arrives first.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(615);
 
 pub(super) fn delivery_filter(args: &FilterArgs) -> DeliveryFilter {
     DeliveryFilter {
@@ -135,7 +138,9 @@ impl DeliverySelection {
                 author: author.to_owned(),
                 reason: reason.to_owned(),
             };
-            let result = admin.ask("the job update request", admin.client().change_deliveries(request)).await;
+            let result = admin
+                .ask_within(CHANGE_TIMEOUT, "the job update request", admin.client().change_deliveries(request))
+                .await;
             let response = self.tolerate(result, &mut changed.problems)?;
             changed.count += response.count;
             changed.problems.extend(response.problems);

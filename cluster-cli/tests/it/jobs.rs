@@ -16,6 +16,7 @@ use auctions::{
 use futures_util::future::try_join_all;
 use outpost::{App, BoxError, ConfigSources, Context, JobQueue, Module, Queue, RestartPolicy};
 use outpost_credentials::token::Token;
+use outpost_tests::postgres::Postgres;
 use serde_json::{Value, json};
 
 use crate::{cli::Shop, fake::FakeCluster};
@@ -317,6 +318,36 @@ async fn cancel_with_pending_includes_the_healthy_jobs_of_a_method() {
     let cancelled = cli.run(&["job", "cancel", "--method", "Auction/Bid", "--pending"]).await.ok();
     assert!(cancelled.starts_with("cancelled 2 jobs"), "{cancelled}");
     cli.until(&["job", "get", "mug"], "cancelled").await;
+}
+
+#[tokio::test]
+async fn slow_cancellation_on_postgres_finishes_and_leaves_nothing_in_the_list() {
+    async fn schedule_bids(jobs: JobQueue<AuctionHandle>) -> Result<(), BoxError> {
+        let bid = AuctionCall::bid(&BidRequest { id: "mug".to_owned(), ..BidRequest::default() });
+        let bid = bid.after(Duration::from_secs(3600));
+        try_join_all((0..3000).map(|_| jobs.enqueue(bid.clone()))).await?;
+        Ok(())
+    }
+    let database = Postgres::database().await;
+    let app = auctions::app().add(Module::worker("bidder", schedule_bids));
+    let cli =
+        Shop { node: app.start(&ConfigSources::on_free_ports().set("store.url", &database.url())).await.unwrap() };
+    wait_for_queue(&cli, BID, "pending", 3000).await;
+    // Cancelling takes 12 seconds, and without their deadline, the cancelled rows stay as they are.
+    database
+        .sql(
+            "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+                 IF NEW.number % 100 = 0 THEN PERFORM pg_sleep(0.4); END IF; NEW.deadline_ms = 0; RETURN NEW; END $$; \
+             CREATE TRIGGER slow BEFORE UPDATE OF mark ON outpost_jobs FOR EACH ROW WHEN (NEW.mark = 1) \
+                 EXECUTE FUNCTION slow()",
+        )
+        .await;
+
+    let cancelled = cli.run(&["job", "cancel", "--method=Auction/Bid", "--pending"]).await;
+    assert!(cancelled.code == Some(0) && cancelled.out.starts_with("cancelled 3000 jobs"), "{cancelled:?}");
+    assert!(cancelled.err.contains("still updating"), "{cancelled:?}");
+    let listed = cli.run(&["job", "list", "--method=Auction/Bid", "--state=scheduled"]).await.ok();
+    assert_eq!(listed, "no matching jobs found\n");
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! Admin API handlers that list, retry and cancel jobs. Jobs are rows in the store, so any node can serve these requests.
 
+use std::time::Duration;
+
 use outpost_call::host::deliveries::DeliverySelector;
 use outpost_jobs::{operator::JobQuery, runner::JobRunner};
 use outpost_placement::Notice;
@@ -20,9 +22,18 @@ use crate::reports::MAX_LISTED;
 
 const DEFAULT_LIMIT: usize = 100;
 const MAX_LIMIT: usize = 1000;
+/// How long a node continues to retry or cancel the jobs that match a filter. Each statement also has `store.timeout`.
+const BULK_CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
 
 async fn in_store<T>(request: impl Future<Output = Result<T, StoreError>>) -> Result<T, AdminError> {
-    let result = timeout(STORE_TIMEOUT, request).await.map_err(|_| AdminError::StoreTimeout(STORE_TIMEOUT))?;
+    in_store_within(STORE_TIMEOUT, request).await
+}
+
+async fn in_store_within<T>(
+    limit: Duration,
+    request: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, AdminError> {
+    let result = timeout(limit, request).await.map_err(|_| AdminError::StoreTimeout(limit))?;
     result.map_err(|error| AdminError::Store(format!("failed to access the jobs in the store: {error}")))
 }
 
@@ -125,6 +136,6 @@ impl AdminService {
     ) -> Result<u64, AdminError> {
         let action = request.action();
         let selection = DeliverySelector::new(request.filter.as_ref(), !action.includes_pending());
-        in_store(self.runner()?.change(module, &selection, action)).await
+        in_store_within(BULK_CHANGE_TIMEOUT, self.runner()?.change(module, &selection, action)).await
     }
 }

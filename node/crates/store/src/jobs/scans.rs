@@ -303,7 +303,7 @@ impl NodeStore {
 }
 
 impl StoreDatabase {
-    /// Returns the first jobs in an unfinished state, optionally only those in one queue.
+    /// Returns the first jobs in an unfinished state, other than those that have been cancelled while they were waiting.
     pub async fn unfinished_jobs(
         &self,
         state: JobState,
@@ -313,7 +313,8 @@ impl StoreDatabase {
         let read = by_state!(
             state,
             job_columns!(),
-            "queue BETWEEN $1 AND $2 AND (length($3) = 0 OR key = $3 OR sender_key = $3)",
+            "queue BETWEEN $1 AND $2 AND (length($3) = 0 OR key = $3 OR sender_key = $3) \
+             AND (mark <> 1 OR state || '' = 'running' OR substr(id, 1, 5) = 'cron:')",
             " ORDER BY queue, key, priority DESC, number LIMIT $4",
             " ORDER BY queue, due_ms LIMIT $4"
         );
