@@ -297,6 +297,18 @@ async fn ping_does_not_hide_a_dropped_copy(database: Postgres) {
 }
 
 #[tokio::test]
+async fn commit_does_not_take_the_rows_of_an_earlier_query_for_its_own() {
+    let database = Postgres::database().await;
+    let (_cluster, author) = start(nodes(1), &database.url(), shop).await;
+    let mut tx = author.db.begin().await.unwrap();
+    drop(tx.copy_out_raw("COPY (SELECT WHERE false) TO STDOUT").await.unwrap());
+    // This gets the end of the `COPY`, and leaves its own response for the commit.
+    sqlx::raw_sql("SELECT true").execute(&mut *tx).await.unwrap_err();
+    let error = tx.commit().await.unwrap_err().to_string();
+    assert!(error.contains("the outcome of the commit is unknown"), "{error}");
+}
+
+#[tokio::test]
 async fn query_that_a_stalled_server_has_not_begun_is_not_run_later() {
     let database = Postgres::database().await;
     database.sql(SLOW_TABLE).await;

@@ -12,7 +12,7 @@ use outpost_core::config::SchemaName;
 use outpost_jobs::messages::Messages;
 use outpost_migrate::text::{literal, run};
 use outpost_postgres::COMMIT_PREFIX;
-use sqlx::{AssertSqlSafe, PgConnection};
+use sqlx::{AssertSqlSafe, PgConnection, Row as _};
 
 use crate::batches::{self, Batches};
 
@@ -24,7 +24,6 @@ const IS_READ_ONLY: &str = "current_setting('transaction_read_only') = 'on' \
 
 /// A statement that must succeed for the transaction to commit.
 pub(crate) struct LastStatement {
-    /// A statement that returns a row.
     pub(crate) sql: String,
     /// The value of [`STAGED_DATA`], if the statement uses it.
     pub(crate) data: Option<Vec<u8>>,
@@ -54,11 +53,10 @@ impl Commit<'_> {
         let mut staged = self.stage().await?;
         self.messages.submit();
         if !staged.has_messages && self.last.is_none() {
-            // In a transaction that has failed, `COMMIT` would roll back and report success.
-            return commit_with(self.connection, "SELECT; COMMIT AND CHAIN").await;
+            return commit_with(self.connection, "COMMIT AND CHAIN").await;
         }
         if staged.is_read_only {
-            commit_with(self.connection, "SELECT; COMMIT AND CHAIN; SET TRANSACTION READ WRITE").await?;
+            commit_with(self.connection, "COMMIT AND CHAIN; SET TRANSACTION READ WRITE").await?;
             staged = self.stage().await?;
         }
 
@@ -109,9 +107,13 @@ impl Commit<'_> {
     }
 }
 
-/// Runs a script that commits. It must return a row, which shows that the response is its own.
+/// Runs a script that commits.
 async fn commit_with(connection: &mut PgConnection, script: &str) -> Result<(), sqlx::Error> {
-    if run(connection, &format!("{COMMIT_PREFIX} {script}")).await?.is_empty() {
+    // The `SHOW` needs no plan, and its column marks the response as ours. It also fails in a transaction that has failed,
+    // in which `COMMIT` would roll back and report success.
+    let rows = run(connection, &format!("{COMMIT_PREFIX} SHOW transaction_deferrable; {script}")).await?;
+    let is_own_response = rows.first().is_some_and(|row| row.try_column("transaction_deferrable").is_ok());
+    if !is_own_response {
         return Err(sqlx::Error::Protocol("the outcome of the commit is unknown, because a `COPY` was dropped".into()));
     }
     Ok(())
