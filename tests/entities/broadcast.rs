@@ -99,7 +99,8 @@ async fn durable_update_is_broadcast_only_after_commit() {
     wallets.deposit(deposit(1)).await.unwrap();
     let mut subscription = cluster.node("n1").broadcast::<Balance>().subscribe("ada").await;
     for free in 2.. {
-        wallets.deposit(deposit(1)).await.unwrap();
+        // After a failure, the node refuses calls until it has noticed that the store is back.
+        until("a deposit", async || wallets.deposit(deposit(1)).await.map_err(|status| status.to_string())).await;
         assert_eq!(subscription.recv().await.unwrap().free, free);
         cluster.store().fail();
         // If the read lease lapses first, the call does not get as far as a commit.
