@@ -1,7 +1,5 @@
 //! Tests that the statements which Outpost adds to a transaction neither depend on its state nor reveal its data.
 
-use std::net::Ipv4Addr;
-
 use futures_util::FutureExt as _;
 use outpost::{Handle as _, JobQueue, Module, Tx};
 use outpost_testkit::{Setup, until};
@@ -9,7 +7,6 @@ use outpost_tests::{
     cluster::nodes,
     orders::{self, EffectsCall, Senders},
     postgres::Postgres,
-    proxy::Proxy,
 };
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 
@@ -77,28 +74,6 @@ async fn read_only_job_commits_under_a_role_that_needs_quoting() {
     let report = r#"SET LOCAL ROLE "O'Neil\"; SET TRANSACTION READ ONLY; SELECT 1"#.to_owned();
     scripts.enqueue(ScriptsCall::run_in_tx(report, 1)).await.unwrap();
     wait_for_rows(&shop.database, "SELECT id FROM effects", &["1"]).await;
-}
-
-#[tokio::test]
-async fn pool_ends_the_empty_transaction_after_a_commit_along_with_its_ping() {
-    let database = Postgres::database().await;
-    let proxy = Proxy::before((Ipv4Addr::LOCALHOST, database.port).into()).await;
-    let shop = Shop::on(nodes(1).set("store.url", &database.url_at(proxy.address.port())), database).await;
-    // The first loan of a connection takes the slow path.
-    until("a commit to save the round trip", async || {
-        let mut requests = proxy.requests();
-        shop.senders.db.begin().await.unwrap().commit().await.unwrap();
-        loop {
-            let request = requests.recv().await.unwrap();
-            if request.ends_with(b"ROLLBACK\0") {
-                return Err("the rollback was sent alone".to_owned());
-            }
-            if request.ends_with(b"ROLLBACK\0S\0\0\0\x04") {
-                return Ok(());
-            }
-        }
-    })
-    .await;
 }
 
 #[tokio::test]

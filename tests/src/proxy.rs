@@ -21,7 +21,7 @@ use futures_util::future::join;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream, UdpSocket, tcp},
-    sync::{broadcast, watch},
+    sync::watch,
     task::JoinSet,
     time::sleep,
 };
@@ -37,7 +37,6 @@ pub struct Proxy {
     cut: watch::Sender<u64>,
     silence: watch::Sender<()>,
     held: Backlog,
-    requests: broadcast::Sender<Vec<u8>>,
     _tasks: JoinSet<()>,
 }
 
@@ -74,25 +73,10 @@ impl Proxy {
         let cut = watch::Sender::new(1);
         let silence = watch::Sender::default();
         let held = Backlog::default();
-        let requests = broadcast::Sender::new(1024);
         let mut tasks = JoinSet::new();
-        tasks.spawn(streams(
-            listener,
-            node,
-            Arc::clone(&losing),
-            cut.clone(),
-            silence.clone(),
-            held.clone(),
-            requests.clone(),
-        ));
+        tasks.spawn(streams(listener, node, Arc::clone(&losing), cut.clone(), silence.clone(), held.clone()));
         tasks.spawn(gossip(Arc::new(datagrams), node));
-        Self { address, losing, cut, silence, held, requests, _tasks: tasks }
-    }
-
-    /// Returns the bytes that clients send from now on, in the pieces in which they arrive.
-    #[must_use]
-    pub fn requests(&self) -> broadcast::Receiver<Vec<u8>> {
-        self.requests.subscribe()
+        Self { address, losing, cut, silence, held, _tasks: tasks }
     }
 
     /// Drops all responses on proxied connections until the next call to [`Self::cut`].
@@ -147,7 +131,6 @@ async fn streams(
     cut: watch::Sender<u64>,
     silence: watch::Sender<()>,
     held: Backlog,
-    requests: broadcast::Sender<Vec<u8>>,
 ) {
     let mut open = JoinSet::new();
     while let Ok((client, _)) = listener.accept().await {
@@ -155,21 +138,15 @@ async fn streams(
         let mut cut = cut.subscribe();
         let mut silence = silence.subscribe();
         let held = held.clone();
-        let requests = requests.clone();
         open.spawn(async move {
             let Ok(server) = TcpStream::connect(node).await else { return };
             let (from_client, to_client) = client.into_split();
             let (from_server, to_server) = server.into_split();
             let made_at = *cut.borrow_and_update();
-            let observe = |request: &[u8]| {
-                // Most tests don't listen.
-                let _ = requests.send(request.to_vec());
-                false
-            };
             // Wait for both directions, so that responses are still delivered after the node closes the connection.
             let mut both = pin!(join(
-                forward(from_client, to_server, Backlog::default(), observe),
-                forward(from_server, to_client, held, |_| losing.load(Ordering::SeqCst) >= made_at),
+                forward(from_client, to_server, Backlog::default(), || false),
+                forward(from_server, to_client, held, || losing.load(Ordering::SeqCst) >= made_at),
             ));
             tokio::select! {
                 _ = &mut both => {}
@@ -180,12 +157,7 @@ async fn streams(
     }
 }
 
-async fn forward(
-    mut from: tcp::OwnedReadHalf,
-    mut to: tcp::OwnedWriteHalf,
-    held: Backlog,
-    loses: impl Fn(&[u8]) -> bool,
-) {
+async fn forward(mut from: tcp::OwnedReadHalf, mut to: tcp::OwnedWriteHalf, held: Backlog, loses: impl Fn() -> bool) {
     let mut pace = held.pace.subscribe();
     let mut waiting = Vec::new();
     loop {
@@ -209,7 +181,7 @@ async fn forward(
             }
             Pace::Never => continue,
         }
-        if !loses(&waiting) && to.write_all(&waiting).await.is_err() {
+        if !loses() && to.write_all(&waiting).await.is_err() {
             return;
         }
         waiting.clear();

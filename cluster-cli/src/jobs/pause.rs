@@ -21,7 +21,7 @@ pub(super) async fn run(args: &PauseArgs, paused: bool, out: &mut Output) -> Res
         && cron_name(id).is_some()
     {
         return Err(CliError::InvalidInput(format!(
-            "a single cron job cannot be paused; use --all, or run `outpost job cancel {id}` to skip its next run"
+            "a single cron job cannot be paused; use --all, or run `outpost job cancel {id}` to end its current or next run"
         )));
     }
     let admin = Admin::connect(&args.change.node).await?;

@@ -285,15 +285,16 @@ async fn single_jobs_are_listed_shown_retried_and_cancelled() {
     assert!(deleted.err.lines().all(|line| line.contains("% done")), "{deleted:?}");
 }
 
+async fn schedule_bids<const COUNT: usize>(jobs: JobQueue<AuctionHandle>) -> Result<(), BoxError> {
+    let bid = AuctionCall::bid(&BidRequest { id: "mug".to_owned(), ..BidRequest::default() });
+    let bid = bid.after(Duration::from_secs(3600));
+    try_join_all((0..COUNT).map(|_| jobs.enqueue(bid.clone()))).await?;
+    Ok(())
+}
+
 #[tokio::test]
 async fn filters_search_all_jobs() {
-    async fn schedule_bids(jobs: JobQueue<AuctionHandle>) -> Result<(), BoxError> {
-        let bid = AuctionCall::bid(&BidRequest { id: "mug".to_owned(), ..BidRequest::default() });
-        let bid = bid.after(Duration::from_secs(3600));
-        try_join_all((0..1001).map(|_| jobs.enqueue(bid.clone()))).await?;
-        Ok(())
-    }
-    let app = auctions::app().add(Module::worker("bidder", schedule_bids));
+    let app = auctions::app().add(Module::worker("bidder", schedule_bids::<1001>));
     let cli =
         Shop { node: app.start(&ConfigSources::on_free_ports().set("store.url", "sqlite::memory:")).await.unwrap() };
     cli.until(&["job", "get", "cron:specials:nightly"], "scheduled").await;
@@ -322,14 +323,8 @@ async fn cancel_with_pending_includes_the_healthy_jobs_of_a_method() {
 
 #[tokio::test]
 async fn slow_cancellation_on_postgres_finishes_and_leaves_nothing_in_the_list() {
-    async fn schedule_bids(jobs: JobQueue<AuctionHandle>) -> Result<(), BoxError> {
-        let bid = AuctionCall::bid(&BidRequest { id: "mug".to_owned(), ..BidRequest::default() });
-        let bid = bid.after(Duration::from_secs(3600));
-        try_join_all((0..3000).map(|_| jobs.enqueue(bid.clone()))).await?;
-        Ok(())
-    }
     let database = Postgres::database().await;
-    let app = auctions::app().add(Module::worker("bidder", schedule_bids));
+    let app = auctions::app().add(Module::worker("bidder", schedule_bids::<3000>));
     let cli =
         Shop { node: app.start(&ConfigSources::on_free_ports().set("store.url", &database.url())).await.unwrap() };
     wait_for_queue(&cli, BID, "pending", 3000).await;

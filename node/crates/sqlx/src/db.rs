@@ -176,7 +176,7 @@ impl<'c> Executor<'c> for &Db {
         'c: 'e,
     {
         if !self.needs_tag() {
-            let connection = Voucher::without_copy().attach(self.pool().acquire());
+            let connection = Voucher::signed().attach(self.pool().acquire());
             return Box::pin(try_stream! {
                 let mut connection = connection.await?;
                 for await item in connection.fetch_many(query) {
@@ -201,7 +201,7 @@ impl<'c> Executor<'c> for &Db {
         'c: 'e,
     {
         if !self.needs_tag() {
-            return Box::pin(Voucher::without_copy().attach(self.pool().fetch_optional(query)));
+            return Box::pin(Voucher::signed().attach(self.pool().fetch_optional(query)));
         }
         let connection = self.clone().tagged_connection();
         Box::pin(async move { connection.await?.get_mut().fetch_optional(query).await })

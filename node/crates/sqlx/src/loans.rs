@@ -1,15 +1,16 @@
-//! Remembers the session of each direct connection of the pool, and what its borrower has promised about it.
+//! Remembers the session of each direct connection of the pool, and whether its borrower has vouched for it.
 //!
 //! sqlx has no place for such data, and only tells a hook the age of a connection. It starts that clock right after the
 //! connection has been set up, so a connection is identified by the time at which we finished doing so.
 
 use std::{
     collections::BTreeMap,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
-
-use parking_lot::Mutex;
 
 use crate::terminator::Backend;
 
@@ -24,25 +25,14 @@ tokio::task_local! {
     static VOUCHER: Voucher;
 }
 
-/// What a borrower knows about the connection that it returns. Each promise saves the pool a round trip.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Promise {
-    #[default]
-    Nothing,
-    /// The connection has no dropped `COPY`, but a query may be running.
-    NoCopy,
-    /// No statement is running. At most, sqlx has queued the rollback of an empty transaction.
-    Idle,
-}
-
-/// Carries a borrower's promise to the pool.
+/// Lets a borrower say that its connection has no dropped `COPY`, which saves the pool a round trip.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Voucher(Arc<Mutex<Promise>>);
+pub(crate) struct Voucher(Arc<AtomicBool>);
 
 impl Voucher {
     /// Returns a voucher for a connection that the application's code never gets hold of.
-    pub(crate) fn without_copy() -> Self {
-        Self(Arc::new(Mutex::new(Promise::NoCopy)))
+    pub(crate) fn signed() -> Self {
+        Self(Arc::new(AtomicBool::new(true)))
     }
 
     /// Attaches the voucher to the connection that `acquire` takes from the pool.
@@ -50,13 +40,8 @@ impl Voucher {
         VOUCHER.scope(self, acquire)
     }
 
-    /// Returns `true` if the pool will see the promise.
-    pub(crate) fn is_attached(&self) -> bool {
-        Arc::strong_count(&self.0) > 1
-    }
-
-    pub(crate) fn sign(&self, promise: Promise) {
-        *self.0.lock() = promise;
+    pub(crate) fn sign(&self) {
+        self.0.store(true, Relaxed);
     }
 }
 
@@ -96,11 +81,10 @@ impl Loans {
         }
     }
 
-    /// Returns the session of a connection, and its borrower's promise.
-    pub(crate) fn take_back(&mut self, created_at: Instant) -> Option<(Backend, Promise)> {
+    /// Returns the session of a connection, and whether its borrower has vouched for it.
+    pub(crate) fn take_back(&mut self, created_at: Instant) -> Option<(Backend, bool)> {
         let loan = self.find(created_at)?;
-        let promise = loan.voucher.take().map_or(Promise::Nothing, |voucher| *voucher.0.lock());
-        Some((loan.backend, promise))
+        Some((loan.backend, loan.voucher.take().is_some_and(|voucher| voucher.0.load(Relaxed))))
     }
 
     fn find(&mut self, created_at: Instant) -> Option<&mut Loan> {
@@ -135,10 +119,10 @@ mod tests {
         let start = now();
         let mut loans = Loans::default();
         loans.add(start, backend(1));
-        for (voucher, promise) in [(Voucher::default(), Promise::Nothing), (Voucher::without_copy(), Promise::NoCopy)] {
+        for (voucher, is_signed) in [(Voucher::default(), false), (Voucher::signed(), true)] {
             voucher.attach(async { loans.lend(start) }).await;
-            assert_eq!(loans.take_back(start), Some((backend(1), promise)));
+            assert_eq!(loans.take_back(start), Some((backend(1), is_signed)));
         }
-        assert_eq!(loans.take_back(start), Some((backend(1), Promise::Nothing)));
+        assert_eq!(loans.take_back(start), Some((backend(1), false)));
     }
 }

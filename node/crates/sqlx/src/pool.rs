@@ -25,7 +25,7 @@ use tokio::{
 use crate::{
     cancellation::{is_finished, is_session_finished, is_watched, watch_client, watched},
     error::DatabaseError,
-    loans::{self, Loans, Promise},
+    loans::{self, Loans},
     permits::DeliveryPermits,
     terminator::{Backend, Terminator, When},
 };
@@ -162,10 +162,8 @@ impl PrimaryState {
         let is_stale = self.is_stale(&metadata);
         let terminator = &self.terminator;
         let is_idle = match loan {
-            // sqlx sends the rollback along with its ping.
-            Some((_, Promise::Idle)) => true,
-            Some((backend, promise)) => {
-                let finish = is_session_finished(connection, promise == Promise::Nothing, backend, terminator);
+            Some((backend, is_vouched)) => {
+                let finish = is_session_finished(connection, !is_vouched, backend, terminator);
                 terminator.watch(backend, finish).await.unwrap_or(Ok(false))?
             }
             None => is_finished(connection, terminator.is_direct() || self.follower.needs_copy_check()).await?,

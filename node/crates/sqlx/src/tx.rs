@@ -26,7 +26,7 @@ use crate::{
     Failover,
     batches::Batches,
     commit::{Commit, LastStatement},
-    loans::{Promise, Voucher},
+    loans::Voucher,
 };
 
 /// How long a commit can continue after its caller has gone.
@@ -209,7 +209,7 @@ impl Tx {
             };
             match &result {
                 Ok(()) => {
-                    voucher.sign(Promise::Idle);
+                    voucher.sign();
                     messages.committed();
                 }
                 Err(error) if server_error(error).is_some_and(|it| it.severity() == PgSeverity::Error) => {
@@ -217,14 +217,9 @@ impl Tx {
                 }
                 Err(_) => drop(messages),
             }
-            let is_committed = result.is_ok();
             let _ = caller.send(result);
-            // Dropping the transaction saves a round trip, but without the promise, our own pool could take a slow rollback
-            // for an abandoned query.
-            let is_trusted = voucher.is_attached() || !environment.cancels_queries;
-            if !(is_committed && is_trusted) {
-                let _ = timeout(ROLLBACK_TIMEOUT, transaction.rollback()).await;
-            }
+            // The pool has less patience with a rollback, which it cannot tell from an abandoned query.
+            let _ = timeout(ROLLBACK_TIMEOUT, transaction.rollback()).await;
         });
         result.await.unwrap_or(Err(sqlx::Error::WorkerCrashed))
     }
