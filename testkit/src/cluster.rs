@@ -205,6 +205,26 @@ impl TestCluster {
             "module `{name}` not found (available modules: {})",
             known.join(", ")
         );
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        loop {
+            let ended = self.attempt_move(module, to).await;
+            let is_there =
+                if to == TARGET { ended.kind == TARGET } else { ended.hosts.iter().any(|host| host.node == to) };
+            if is_there {
+                return ended.epoch;
+            }
+            // The node that accepts a move can notice that the target has recovered before the scheduler does.
+            let events = self.events(module).await;
+            let is_too_early = events.last().is_some_and(|(_, text)| text.ends_with("node is not responding"));
+            assert!(
+                is_too_early && Instant::now() < deadline,
+                "failed to move `{module}` to `{to}`; events: {events:#?}"
+            );
+        }
+    }
+
+    /// Starts a move, and returns the module once the move has finished or has been aborted.
+    async fn attempt_move(&self, module: &str, to: &str) -> ClusterModule {
         self.wait_until(&format!("`{module}` to be serving with no move in progress"), |view| {
             stable_module(view, module).map(drop)
         })
@@ -219,10 +239,7 @@ impl TestCluster {
             ended if ended.kind == "replicated" => Err("the module is still replicated".to_owned()),
             ended => Ok(ended.clone()),
         };
-        let ended = self.wait_until(&format!("the move of `{module}` to `{to}` to finish"), has_ended).await;
-        let is_there = if to == TARGET { ended.kind == TARGET } else { ended.hosts.iter().any(|host| host.node == to) };
-        assert!(is_there, "failed to move `{module}` to `{to}`; events: {:#?}", self.events(module).await);
-        ended.epoch
+        self.wait_until(&format!("the move of `{module}` to `{to}` to finish"), has_ended).await
     }
 
     /// Starts a move without waiting for it to finish.
