@@ -3,9 +3,10 @@
 use std::{net::SocketAddr, path::Path, process::Stdio};
 
 use crate::tool::{CliOutput, TIMEOUT, outpost, output, send};
-use outpost::{ConfigSources, Node};
+use outpost::{App, ConfigSources, Node};
 use outpost_credentials::token::Token;
 use outpost_tests::authority::{Authority, Kind, SECRET};
+use serde_json::Value;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
     net::TcpListener,
@@ -24,7 +25,23 @@ impl Shop {
     pub(crate) async fn start() -> Self {
         let sources =
             ConfigSources::on_free_ports().set("store.url", "sqlite::memory:").set("modules.orders.step_ms", "1");
-        Self { node: shop::app().start(&sources).await.unwrap() }
+        Self::serving(shop::app(), &sources).await
+    }
+
+    /// Starts a node, and waits for its durable modules, which are only activated after that.
+    pub(crate) async fn serving(app: App, sources: &ConfigSources) -> Self {
+        let shop = Self { node: app.start(sources).await.unwrap() };
+        let is_starting = |module: &Value| {
+            module["state_class"] == "durable" && module["state"] != "serving" && module["state"] != "impaired"
+        };
+        let end = Instant::now() + TIMEOUT;
+        loop {
+            let modules: Value = shop.run(&["module", "list", "-o", "json"]).await.ok().parse().unwrap();
+            if !modules.as_array().unwrap().iter().any(is_starting) {
+                return shop;
+            }
+            assert!(Instant::now() < end, "expected all durable modules to be serving: {modules:#}");
+        }
     }
 
     fn admin(&self) -> String {

@@ -251,7 +251,7 @@ const BID: &str = "/auctions.v1.Auction/Bid";
 async fn start_with_dead_jobs() -> Shop {
     let sources = ConfigSources::on_free_ports().set("store.url", "sqlite::memory:").set("delivery.max_attempts", "1");
     let app = auctions::app().add(Module::worker("bidder", bidder));
-    let cli = Shop { node: app.start(&sources).await.unwrap() };
+    let cli = Shop::serving(app, &sources).await;
     cli.until(&["status"], "run `outpost job list --state dead-letter`").await;
     wait_for_queue(&cli, BID, "dead_letters", 2).await;
     cli
@@ -295,9 +295,8 @@ async fn schedule_bids<const COUNT: usize>(jobs: JobQueue<AuctionHandle>) -> Res
 #[tokio::test]
 async fn filters_search_all_jobs() {
     let app = auctions::app().add(Module::worker("bidder", schedule_bids::<1001>));
-    let cli =
-        Shop { node: app.start(&ConfigSources::on_free_ports().set("store.url", "sqlite::memory:")).await.unwrap() };
-    cli.until(&["job", "get", "cron:specials:nightly"], "scheduled").await;
+    let cli = Shop::serving(app, &ConfigSources::on_free_ports().set("store.url", "sqlite::memory:")).await;
+    cli.until(&["job", "list", "--kind=cron", "--state=scheduled"], "cron:specials:nightly").await;
     cli.until(&["job", "list", "--state=scheduled", "--limit=1000"], "more not shown").await;
     for filter in ["--kind=cron", "--module=specials"] {
         let listed: Value =
@@ -325,8 +324,7 @@ async fn cancel_with_pending_includes_the_healthy_jobs_of_a_method() {
 async fn slow_cancellation_on_postgres_finishes_and_leaves_nothing_in_the_list() {
     let database = Postgres::database().await;
     let app = auctions::app().add(Module::worker("bidder", schedule_bids::<3000>));
-    let cli =
-        Shop { node: app.start(&ConfigSources::on_free_ports().set("store.url", &database.url())).await.unwrap() };
+    let cli = Shop::serving(app, &ConfigSources::on_free_ports().set("store.url", &database.url())).await;
     wait_for_queue(&cli, BID, "pending", 3000).await;
     // Cancelling takes 12 seconds, and without their deadline, the cancelled rows stay as they are.
     database
@@ -396,7 +394,7 @@ async fn suggested_command_keeps_the_filters_of_the_list() {
     let payments = Module::service("payments", || Payments).queue(queue);
     let app = App::new("shop", "1.0.0").add(payments).add(Module::worker("billing", charge_tenants));
     let sources = ConfigSources::on_free_ports().set("store.url", "sqlite::memory:");
-    let cli = Shop { node: app.start(&sources).await.unwrap() };
+    let cli = Shop::serving(app, &sources).await;
     wait_for_queue(&cli, "/Payments/charge", "dead_letters", 2).await;
 
     let listed = cli.run(&["job", "list", "--state=dead-letter", "--key=-ada's shop"]).await.ok();
