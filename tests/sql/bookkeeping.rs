@@ -10,7 +10,7 @@ use outpost_tests::{
 };
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 
-use crate::fixture::{Shop, probe, session, taken, wait_for_rows};
+use crate::fixture::{Shop, probe, session, taken, wait_for_blocked, wait_for_rows};
 
 /// Runs the SQL that it is given.
 #[derive(Debug, Clone, outpost::Dependencies)]
@@ -65,6 +65,79 @@ async fn messages_and_results_are_stored_whatever_the_role_of_the_transaction() 
     }
     scripts.enqueue(ScriptsCall::run_in_tx(insert(3), 3)).await.unwrap();
     wait_for_rows(&shop.database, "SELECT id FROM effects ORDER BY id", &["1", "2", "3"]).await;
+}
+
+#[tokio::test]
+async fn job_ends_under_a_role_that_can_write_but_not_read() {
+    let (shop, scripts) = with_scripts(nodes(1), Postgres::start().await).await;
+    shop.database.sql("GRANT pg_write_all_data TO shop").await;
+    scripts.enqueue(ScriptsCall::run_in_tx("SET LOCAL ROLE pg_write_all_data".to_owned(), 1)).await.unwrap();
+    wait_for_rows(&shop.database, "SELECT id FROM effects", &["1"]).await;
+}
+
+#[tokio::test]
+async fn deferred_constraint_does_not_deadlock_with_the_order_of_messages() {
+    let shop = Shop::start(nodes(1)).await;
+    let Senders { db, placed, .. } = &shop.senders;
+    shop.database
+        .sql(
+            "CREATE TABLE parents (id int PRIMARY KEY); INSERT INTO parents VALUES (1); \
+             CREATE TABLE lines (parent int REFERENCES parents INITIALLY DEFERRED); \
+             GRANT ALL ON parents, lines TO PUBLIC",
+        )
+        .await;
+    let begin = async |script: &str, id: i64| {
+        let mut tx = db.begin().await.unwrap();
+        run(&mut tx, script).await.unwrap();
+        placed.publish(&mut tx.ordered_by("ada"), &orders::Placed(id)).unwrap();
+        tx
+    };
+    let holder = begin("SELECT FROM parents FOR UPDATE", 1).await;
+    let waiter = begin("INSERT INTO lines VALUES (1)", 2).await;
+    let release = async {
+        wait_for_blocked(&shop.database, 1).await;
+        holder.commit().await
+    };
+    tokio::try_join!(waiter.commit(), release).unwrap();
+    assert_eq!(shop.effects().await, ["placed|1", "placed|2"]);
+}
+
+#[tokio::test]
+async fn message_does_not_take_the_snapshot_of_its_transaction() {
+    let shop = Shop::start(nodes(1)).await;
+    let mut tx = shop.senders.db.begin().await.unwrap();
+    for (id, step) in (1..).zip(["SET LOCAL lock_timeout = '1min'", "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ"])
+    {
+        shop.senders.jobs.enqueue_in(&mut tx, job(id)).unwrap();
+        run(&mut tx, step).await.unwrap();
+    }
+    shop.database.sql("INSERT INTO orders (id) VALUES (1)").await;
+    run(&mut tx, "LOCK orders").await.unwrap();
+    let count: i64 = sqlx::query_scalar("SELECT count(*) FROM orders").fetch_one(&mut *tx).await.unwrap();
+    assert_eq!(count, 1);
+    tx.commit().await.unwrap();
+    wait_for_rows(&shop.database, "SELECT id FROM effects ORDER BY id", &["1", "2"]).await;
+}
+
+#[tokio::test]
+async fn timed_out_commit_still_counts_toward_the_connections_of_jobs() {
+    let setup = nodes(1).set("sql.max_connections", "2").set("delivery.timeout", "400ms");
+    let (shop, scripts) = with_scripts(setup, Postgres::database().await).await;
+    shop.database
+        .sql(
+            "CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS $$ \
+                 BEGIN PERFORM pg_advisory_xact_lock_shared(1); RETURN NULL; END $$; \
+             CREATE TRIGGER wait AFTER INSERT ON outpost_jobs FOR EACH STATEMENT \
+                 WHEN (current_setting('outpost.messages', true) <> '') EXECUTE FUNCTION wait()",
+        )
+        .await;
+    let _lock = session(&shop.database, "SELECT pg_advisory_lock(1)").await;
+    scripts.enqueue(ScriptsCall::run_in_tx("SELECT".to_owned(), 1)).await.unwrap();
+    let is_postponed = "SELECT count(*) FROM outpost_jobs WHERE position('using their half' IN history) > 0";
+    wait_for_rows(&shop.database, is_postponed, &["1"]).await;
+    let blocked =
+        "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory'";
+    assert_eq!(shop.database.sql(blocked).await, ["1"]);
 }
 
 #[tokio::test]
@@ -190,9 +263,8 @@ async fn commit_fails_if_the_savepoint_of_a_message_is_unknown() {
 #[tokio::test]
 async fn messages_are_not_silently_lost_with_the_settings_of_their_transaction() {
     let shop = Shop::start(nodes(1)).await;
-    for script in ["RESET ALL", "COMMIT; BEGIN"] {
+    for script in ["RESET ALL", "COMMIT; BEGIN", "ROLLBACK AND CHAIN"] {
         let mut tx = shop.senders.db.begin().await.unwrap();
-        run(&mut tx, "SELECT").await.unwrap();
         shop.senders.jobs.enqueue_in(&mut tx, job(1)).unwrap();
         run(&mut tx, script).await.unwrap();
         let error = tx.commit().await.unwrap_err().to_string();

@@ -13,10 +13,12 @@ use outpost_tests::{
 
 use crate::fixture::{Shop, probe, session, taken, wait_for_blocked, wait_for_rows};
 
-/// Makes the commit of a transaction that has inserted an order wait while somebody holds the advisory lock 1.
-const SLOW_COMMIT: &str = "CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS $$ \
-         BEGIN PERFORM pg_advisory_xact_lock_shared(1); RETURN NULL; END $$; \
-     CREATE CONSTRAINT TRIGGER wait AFTER INSERT ON orders INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION wait()";
+/// Makes a transaction that has inserted an order wait between storing its messages and committing, while somebody holds
+/// the advisory lock 1.
+const SLOW_COMMIT: &str = "CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+         PERFORM pg_advisory_xact_lock_shared(1) FROM public.orders WHERE xmin = pg_current_xact_id()::xid; \
+         RETURN NULL; END $$; \
+     CREATE TRIGGER wait AFTER INSERT ON outpost_jobs FOR EACH STATEMENT EXECUTE FUNCTION wait()";
 
 /// Begins a transaction that inserts an order, and sends one message of each kind.
 async fn order(senders: &Senders, id: i64) -> Tx {
@@ -207,6 +209,27 @@ async fn unique_job_waits_for_neither_a_later_twin_nor_a_dead_one() {
 }
 
 #[tokio::test]
+async fn unique_job_advances_a_later_twin_that_is_briefly_locked() {
+    let shop = Shop::start(nodes(1)).await;
+    let enqueue = async |delay: Duration| {
+        let mut tx = shop.senders.db.begin().await.unwrap();
+        let call = EffectsCall::record("indexed".to_owned(), 1).after(delay);
+        shop.senders.jobs.enqueue_unique_in(&mut tx, call).unwrap();
+        tx.commit().await.unwrap();
+    };
+    enqueue(Duration::from_secs(3600)).await;
+    shop.cluster.wait_idle().await;
+
+    let lock = session(&shop.database, "BEGIN; SELECT FROM outpost.outpost_jobs FOR UPDATE").await;
+    let release = async {
+        wait_for_blocked(&shop.database, 1).await;
+        drop(lock);
+    };
+    tokio::join!(enqueue(Duration::ZERO), release);
+    assert_eq!(shop.effects().await, ["indexed|1"]);
+}
+
+#[tokio::test]
 async fn unique_job_is_merged_while_it_waits_and_follows_one_that_runs() {
     let shop = Shop::start(nodes(1)).await;
     let Senders { db, jobs, .. } = &shop.senders;
@@ -262,6 +285,24 @@ async fn cancellation_commits_with_the_transaction() {
     assert_eq!(jobs.get(&id).await.unwrap().unwrap().state, JobState::Scheduled);
     cancel().await.commit().await.unwrap();
     assert_eq!(jobs.get(&id).await.unwrap().unwrap().state, JobState::Cancelled);
+}
+
+#[tokio::test]
+async fn unique_job_is_not_merged_with_a_twin_that_its_transaction_cancels() {
+    let shop = Shop::start(nodes(1)).await;
+    let Senders { db, jobs, .. } = &shop.senders;
+    let job = EffectsCall::record("job".to_owned(), 1);
+    let mut tx = db.begin().await.unwrap();
+    jobs.enqueue_unique_in(&mut tx, job.clone().after(Duration::from_secs(3600))).unwrap();
+    tx.commit().await.unwrap();
+    let twin = shop.database.sql("SELECT id FROM outpost_jobs").await.remove(0);
+
+    let mut tx = db.begin().await.unwrap();
+    jobs.cancel_in(&mut tx, &twin).unwrap();
+    jobs.enqueue_unique_in(&mut tx, job).unwrap();
+    tx.commit().await.unwrap();
+    wait_for_rows(&shop.database, "SELECT id FROM effects", &["1"]).await;
+    assert_eq!(jobs.get(&twin).await.unwrap().unwrap().state, JobState::Cancelled);
 }
 
 #[derive(Debug, outpost::Dependencies)]

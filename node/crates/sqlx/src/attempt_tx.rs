@@ -35,9 +35,9 @@ impl AttemptTx {
 
     /// Commits, unless the statement `last` fails.
     pub(crate) async fn commit_after(mut self, last: LastStatement) -> Result<(), sqlx::Error> {
-        let (tx, tag, _permit) = self.0.take().expect("the transaction is only taken at the end");
+        let (tx, tag, permit) = self.0.take().expect("the transaction is only taken at the end");
         let runtime = tx.runtime().clone();
-        let result = tx.commit_after(Some(last)).await;
+        let result = tx.commit_after(Some(last), Some(permit)).await;
         // If the commit has never reached the server, the session's locks would hold up the next attempt.
         if matches!(result, Err(sqlx::Error::Io(_))) {
             runtime.spawn(async move { tag.interrupt(&[Signal::EndTransaction]).await });

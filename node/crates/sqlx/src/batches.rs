@@ -4,6 +4,9 @@
 //! statement form a batch, whose number we add to a setting before the next one. The commit reads it back.
 //!
 //! The setting has the bounds of ranges: `0 2 4 5` says that the batches 1, 2 and 5 are left.
+//!
+//! Appending to it takes a query, which would fix the snapshot of a transaction that has only run `SET` or `LOCK` so far.
+//! The first few batches therefore have a setting each, which `SET` can assign.
 
 use std::{ops::Range, time::Duration};
 
@@ -18,17 +21,28 @@ use tokio::{
 
 /// The statement that follows `BEGIN`.
 pub(crate) const INITIALIZE: &str = "SET LOCAL outpost.batches = '0 0'";
-/// An expression for the argument of [`Batches::take_rolled_back`].
-pub(crate) const READ: &str = "coalesce(current_setting('outpost.batches', true), '')";
+/// An expression for the setting that the later batches share.
+const SHARED: &str = "coalesce(current_setting('outpost.batches', true), '')";
+/// The number of batches that have their own setting. The server keeps the name of a setting until the session ends.
+const SEPARATE_BATCHES: usize = 4;
 /// How long [`finish_statements`] can block its task.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns an expression for the argument of [`Batches::take_rolled_back`].
+pub(crate) fn read_expression() -> String {
+    let mut expression = format!("concat_ws(' ', {SHARED}");
+    for number in 0..SEPARATE_BATCHES {
+        expression += &format!(", nullif(current_setting('outpost.batch_{number}', true), '')");
+    }
+    expression + ")"
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Batches {
     /// The positions of the messages in each batch that the server knows.
     recorded: Vec<Range<usize>>,
-    /// The position of the next message at the previous statement, or `None` before the first, when no savepoint exists.
-    previous: Option<usize>,
+    /// The position of the next message at the previous statement.
+    previous: usize,
     /// Whether a batch could not be recorded.
     is_incomplete: bool,
 }
@@ -36,17 +50,23 @@ pub(crate) struct Batches {
 impl Batches {
     /// Must be called whenever the application may be about to run a statement. `position` is that of the next message.
     pub(crate) fn record(&mut self, connection: &mut PgConnection, position: usize) {
-        let Some(start) = self.previous.replace(position).filter(|start| *start < position) else { return };
+        let start = std::mem::replace(&mut self.previous, position);
+        if start == position {
+            return;
+        }
         if !finish_statements(connection) {
             self.is_incomplete = true;
             return;
         }
-        let last = self.recorded.len();
+        let number = self.recorded.len();
         self.recorded.push(start..position);
-        let append = format!(
-            "SELECT set_config('outpost.batches', replace({READ} || ' {last} {}', ' {last} {last} ', ' '), true) IS NULL",
-            last + 1
-        );
+        let bounds = format!("{number} {}", number + 1);
+        let append = if number < SEPARATE_BATCHES {
+            format!("SET LOCAL outpost.batch_{number} = '{bounds}'")
+        } else {
+            let merged = format!("replace({SHARED} || ' {bounds}', ' {number} {number} ', ' ')");
+            format!("SELECT set_config('outpost.batches', {merged}, true) IS NULL")
+        };
         // The first poll sends the statement, and the connection's next user receives its response, or its error.
         let _ = run(connection, &append).now_or_never();
     }

@@ -62,21 +62,24 @@ impl Commit<'_> {
 
         let mut script = String::new();
         if staged.has_messages {
-            script += &format!("SELECT \"{}\".outpost_send(current_setting('outpost.messages')::jsonb);", self.schema);
+            script +=
+                &format!("SELECT \"{}\".outpost_send_2(current_setting('outpost.messages')::jsonb);", self.schema);
         }
         if let Some(last) = &self.last {
             script += &format!("{};", last.sql);
         }
         if let Some(role) = &staged.restricted_role {
-            // Deferred triggers run at the commit, and expect the role that the application has set.
+            // Whatever still runs at the commit expects the role that the application has set.
             script = format!("SET LOCAL role TO DEFAULT; {script} SELECT set_config('role', {}, true);", literal(role));
         }
-        commit_with(self.connection, &format!("{script} COMMIT AND CHAIN")).await
+        // A deferred constraint can wait for another transaction, so it must be checked before we hold a lock.
+        commit_with(self.connection, &format!("SET CONSTRAINTS ALL IMMEDIATE; {script} COMMIT AND CHAIN")).await
     }
 
     /// Sends the data, without the messages that have been rolled back.
     async fn stage(&mut self) -> Result<Staged, sqlx::Error> {
         let schema = self.schema;
+        let jobs = format!("'\"{schema}\".outpost_jobs'::text");
         let data = self.last.as_ref().and_then(|last| last.data.as_deref());
         loop {
             let document = self.messages.document();
@@ -87,11 +90,12 @@ impl Commit<'_> {
             let stage = format!(
                 "SELECT {}, {IS_READ_ONLY}, CASE \
                      WHEN NOT has_schema_privilege('{schema}', 'USAGE') THEN current_setting('role') \
-                     WHEN NOT has_table_privilege('\"{schema}\".outpost_jobs'::text, 'INSERT') THEN current_setting('role') \
+                     WHEN NOT has_table_privilege({jobs}, 'INSERT') THEN current_setting('role') \
+                     WHEN NOT has_table_privilege({jobs}, 'SELECT') THEN current_setting('role') \
                  END, \
                  set_config('outpost.messages', $1, true) IS NULL, \
                  set_config('outpost.data', encode($2, 'hex'), true) IS NULL",
-                batches::READ
+                batches::read_expression()
             );
             let stage = sqlx::query_as(AssertSqlSafe(stage)).bind(document).bind(data);
             let (setting, is_read_only, restricted_role): (String, _, _) =

@@ -27,6 +27,7 @@ use crate::{
     batches::Batches,
     commit::{Commit, LastStatement},
     loans::Voucher,
+    permits::DeliveryPermit,
 };
 
 /// How long a commit can continue after its caller has gone.
@@ -146,7 +147,7 @@ impl Tx {
     ///
     /// Once the future has been polled, the commit continues for up to 30 seconds even if the future is dropped.
     pub async fn commit(self) -> Result<(), sqlx::Error> {
-        self.commit_after(None).await
+        self.commit_after(None, None).await
     }
 
     /// Rolls back the transaction, and discards its messages.
@@ -185,8 +186,12 @@ impl Tx {
         self.transaction
     }
 
-    /// Commits, unless the statement `last` fails.
-    pub(crate) async fn commit_after(self, last: Option<LastStatement>) -> Result<(), sqlx::Error> {
+    /// Commits, unless the statement `last` fails. Holds `permit` for as long as the commit runs.
+    pub(crate) async fn commit_after(
+        self,
+        last: Option<LastStatement>,
+        permit: Option<DeliveryPermit>,
+    ) -> Result<(), sqlx::Error> {
         let Self { mut transaction, mut messages, batches, environment, open, voucher } = self;
         drop(open);
         let promotion = OptionFuture::from(environment.follower.as_ref().map(PrimaryFollower::promotion));
@@ -207,6 +212,7 @@ impl Tx {
                 _ = replacements.changed() => failover(),
                 () = abandoned => return tracing::warn!("gave up on a commit whose caller has gone; its outcome is unknown"),
             };
+            drop(permit);
             match &result {
                 Ok(()) => {
                     voucher.sign();
