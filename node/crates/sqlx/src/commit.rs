@@ -63,7 +63,7 @@ impl Commit<'_> {
         let mut script = String::new();
         if staged.has_messages {
             script +=
-                &format!("SELECT \"{}\".outpost_send_2(current_setting('outpost.messages')::jsonb);", self.schema);
+                &format!("SELECT \"{}\".outpost_send_3(current_setting('outpost.messages')::jsonb);", self.schema);
         }
         if let Some(last) = &self.last {
             script += &format!("{};", last.sql);

@@ -42,6 +42,7 @@ pub const MIGRATIONS: &[Migration] = &[
         sqlite: include_str!("migrations/002-sqlite.sql"),
         postgres: include_str!("migrations/002-postgres.sql"),
     },
+    Migration { sqlite: "", postgres: include_str!("migrations/003-postgres.sql") },
 ];
 
 /// Returns a script that applies the `migrations` that a SQLite database with version `from` lacks. An empty database

@@ -1,4 +1,4 @@
-//! The JSON document that `outpost_send_2` takes. This module performs no I/O.
+//! The JSON document that `outpost_send_3` takes. This module performs no I/O.
 
 use std::collections::BTreeSet;
 
