@@ -102,21 +102,56 @@ async fn deferred_constraint_does_not_deadlock_with_the_order_of_messages() {
     assert_eq!(shop.effects().await, ["placed|1", "placed|2"]);
 }
 
-#[tokio::test]
-async fn message_does_not_take_the_snapshot_of_its_transaction() {
-    let shop = Shop::start(nodes(1)).await;
+/// Begins a transaction that runs `first`, and then `count` times sends a message and runs a statement that isn't a query.
+async fn send_between_statements(shop: &Shop, first: &str, count: i64) -> Tx {
     let mut tx = shop.senders.db.begin().await.unwrap();
-    for (id, step) in (1..).zip(["SET LOCAL lock_timeout = '1min'", "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ"])
-    {
+    run(&mut tx, first).await.unwrap();
+    for id in 0..count {
         shop.senders.jobs.enqueue_in(&mut tx, job(id)).unwrap();
-        run(&mut tx, step).await.unwrap();
+        run(&mut tx, "SET LOCAL lock_timeout = '1min'").await.unwrap();
     }
+    tx
+}
+
+#[tokio::test]
+async fn messages_do_not_take_the_snapshot_of_their_transaction() {
+    let shop = Shop::start(nodes(1)).await;
+    let mut tx = send_between_statements(&shop, "", 256).await;
+    run(&mut tx, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ").await.unwrap();
     shop.database.sql("INSERT INTO orders (id) VALUES (1)").await;
     run(&mut tx, "LOCK orders").await.unwrap();
     let count: i64 = sqlx::query_scalar("SELECT count(*) FROM orders").fetch_one(&mut *tx).await.unwrap();
     assert_eq!(count, 1);
     tx.commit().await.unwrap();
-    wait_for_rows(&shop.database, "SELECT id FROM effects ORDER BY id", &["1", "2"]).await;
+    assert_eq!(shop.database.sql("SELECT count(*) FROM outpost_jobs").await, ["256"]);
+}
+
+#[tokio::test]
+async fn commit_fails_if_its_messages_have_taken_the_snapshot() {
+    const ISOLATE: &str = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ";
+    let shop = Shop::start(nodes(1)).await;
+    let tx = send_between_statements(&shop, ISOLATE, 260).await;
+    let error = tx.commit().await.unwrap_err().to_string();
+    assert!(error.contains("after its first query"), "{error}");
+
+    for first in ["", &format!("{ISOLATE}; SELECT FROM orders")] {
+        send_between_statements(&shop, first, 260).await.commit().await.unwrap();
+    }
+    assert_eq!(shop.database.sql("SELECT count(*) FROM outpost_jobs").await, ["520"]);
+}
+
+#[tokio::test]
+async fn savepoints_discard_messages_however_many_there_are() {
+    let shop = Shop::start(nodes(1)).await;
+    let mut tx = shop.senders.db.begin().await.unwrap();
+    for id in 0..300 {
+        run(&mut tx, "SAVEPOINT a").await.unwrap();
+        shop.senders.jobs.enqueue_in(&mut tx, job(id)).unwrap();
+        run(&mut tx, if id % 10 < 2 { "RELEASE a" } else { "ROLLBACK TO a; RELEASE a" }).await.unwrap();
+    }
+    tx.commit().await.unwrap();
+    shop.cluster.wait_idle().await;
+    assert_eq!(shop.database.sql("SELECT count(*), max(id % 10) FROM effects").await, ["60|1"]);
 }
 
 #[tokio::test]

@@ -209,6 +209,30 @@ async fn unique_job_waits_for_neither_a_later_twin_nor_a_dead_one() {
 }
 
 #[tokio::test]
+async fn unique_jobs_are_merged_above_read_committed() {
+    const HOUR: Duration = Duration::from_secs(3600);
+    let shop = Shop::start(nodes(1)).await;
+    let begin = async |delay: Duration| {
+        let mut tx = shop.senders.db.begin().await.unwrap();
+        sqlx::raw_sql("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; SELECT").execute(&mut *tx).await.unwrap();
+        let call = EffectsCall::record("indexed".to_owned(), 1).after(delay);
+        shop.senders.jobs.enqueue_unique_in(&mut tx, call).unwrap();
+        tx
+    };
+    // This snapshot shows none of the twins.
+    let urgent = begin(Duration::ZERO).await;
+    for delay in [HOUR * 2, HOUR, HOUR * 3] {
+        begin(delay).await.commit().await.unwrap();
+    }
+    let waiting = "SELECT state, round((due_ms - created_ms) / 3600000.0) FROM outpost_jobs";
+    wait_for_rows(&shop.database, waiting, &["scheduled|1"]).await;
+
+    urgent.commit().await.unwrap();
+    wait_for_rows(&shop.database, "SELECT count(*) FROM outpost_jobs WHERE expires_ms = 0", &["0"]).await;
+    assert_eq!(shop.effects().await, ["indexed|1"]);
+}
+
+#[tokio::test]
 async fn unique_job_advances_a_later_twin_that_is_briefly_locked() {
     let shop = Shop::start(nodes(1)).await;
     let enqueue = async |delay: Duration| {

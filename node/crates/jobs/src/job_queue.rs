@@ -230,7 +230,7 @@ impl<R: Receivers> JobQueue<R> {
     /// after the commit, so it sees this transaction's changes. If the other one is already running, this one waits for it
     /// to finish. Unique jobs are only ordered among themselves.
     ///
-    /// A duplicate is never an error. Above the `READ COMMITTED` isolation level, it runs too.
+    /// The remaining job is due at the earlier of the two times. A duplicate is never an error, at any isolation level.
     ///
     /// # Examples
     ///

@@ -3,10 +3,11 @@
 //! We don't see that SQL, but the server also rolls back settings. The messages that were added since the previous
 //! statement form a batch, whose number we add to a setting before the next one. The commit reads it back.
 //!
-//! The setting has the bounds of ranges: `0 2 4 5` says that the batches 1, 2 and 5 are left.
+//! A setting has the bounds of ranges: `0 2 4 5` says that the batches 0, 1 and 4 are left.
 //!
-//! Appending to it takes a query, which would fix the snapshot of a transaction that has only run `SET` or `LOCK` so far.
-//! The first few batches therefore have a setting each, which `SET` can assign.
+//! Only `SET` leaves the snapshot of a transaction to its first query, and it can only assign a constant, so each batch
+//! has its own setting. Since the server keeps their names until the session ends, a transaction with very many batches
+//! appends the rest to a shared setting. That takes a query, so it is refused if the application may not have run one.
 
 use std::{ops::Range, time::Duration};
 
@@ -23,19 +24,14 @@ use tokio::{
 pub(crate) const INITIALIZE: &str = "SET LOCAL outpost.batches = '0 0'";
 /// An expression for the setting that the later batches share.
 const SHARED: &str = "coalesce(current_setting('outpost.batches', true), '')";
-/// The number of batches that have their own setting. The server keeps the name of a setting until the session ends.
-const SEPARATE_BATCHES: usize = 4;
+/// The number of batches that have their own setting.
+const SEPARATE_BATCHES: usize = 256;
+/// A condition that holds if the snapshot lasts for the whole transaction, and the application has not queried a table.
+const IS_SNAPSHOT_EARLY: &str = "current_setting('transaction_isolation') IN ('repeatable read', 'serializable') \
+    AND NOT EXISTS (SELECT FROM pg_locks WHERE pid = pg_backend_pid() AND relation <> 'pg_locks'::regclass \
+        AND mode IN ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock'))";
 /// How long [`finish_statements`] can block its task.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Returns an expression for the argument of [`Batches::take_rolled_back`].
-pub(crate) fn read_expression() -> String {
-    let mut expression = format!("concat_ws(' ', {SHARED}");
-    for number in 0..SEPARATE_BATCHES {
-        expression += &format!(", nullif(current_setting('outpost.batch_{number}', true), '')");
-    }
-    expression + ")"
-}
 
 #[derive(Debug, Default)]
 pub(crate) struct Batches {
@@ -60,15 +56,18 @@ impl Batches {
         }
         let number = self.recorded.len();
         self.recorded.push(start..position);
-        let bounds = format!("{number} {}", number + 1);
-        let append = if number < SEPARATE_BATCHES {
-            format!("SET LOCAL outpost.batch_{number} = '{bounds}'")
-        } else {
-            let merged = format!("replace({SHARED} || ' {bounds}', ' {number} {number} ', ' ')");
-            format!("SELECT set_config('outpost.batches', {merged}, true) IS NULL")
-        };
         // The first poll sends the statement, and the connection's next user receives its response, or its error.
-        let _ = run(connection, &append).now_or_never();
+        let _ = run(connection, &record_statement(number)).now_or_never();
+    }
+
+    /// Returns an expression for the argument of [`Batches::take_rolled_back`].
+    pub(crate) fn read_expression(&self) -> String {
+        let mut settings = SHARED.to_owned();
+        // Rounding up limits the number of statements that a connection has to prepare.
+        for number in 0..self.recorded.len().next_power_of_two().min(SEPARATE_BATCHES) {
+            settings += &format!(", nullif(current_setting('outpost.batch_{number}', true), '')");
+        }
+        format!("array_to_string(ARRAY[{settings}], ' ')")
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -83,6 +82,12 @@ impl Batches {
                  nested transaction was still running; await the query, or the nested transaction's `rollback`"
                     .to_owned(),
             ));
+        }
+        if setting.starts_with("early") {
+            return Err(sqlx::Error::InvalidArgument(format!(
+                "this transaction has sent messages between more than {SEPARATE_BATCHES} statements without querying a \
+                 table, which may have taken its snapshot too early; send them after its first query"
+            )));
         }
         let mut recorded = std::mem::take(&mut self.recorded);
         let bounds: Option<Vec<usize>> = setting.split(' ').map(|bound| bound.parse().ok()).collect();
@@ -99,6 +104,19 @@ impl Batches {
         recorded.retain(|positions| !positions.is_empty());
         Ok(recorded)
     }
+}
+
+/// Returns the statement that adds a batch to the settings.
+fn record_statement(number: usize) -> String {
+    let bounds = format!("{number} {}", number + 1);
+    if number < SEPARATE_BATCHES {
+        return format!("SET LOCAL outpost.batch_{number} = '{bounds}'");
+    }
+    let mut shared = format!("replace({SHARED} || ' {bounds}', ' {number} {number} ', ' ')");
+    if number == SEPARATE_BATCHES {
+        shared = format!("CASE WHEN {IS_SNAPSHOT_EARLY} THEN 'early' ELSE {shared} END");
+    }
+    format!("SELECT set_config('outpost.batches', {shared}, true) IS NULL")
 }
 
 /// Waits for a statement that nobody awaits, such as the rollback of a dropped nested transaction. Returns `false` if that

@@ -14,7 +14,7 @@ use outpost_migrate::text::{literal, run};
 use outpost_postgres::COMMIT_PREFIX;
 use sqlx::{AssertSqlSafe, PgConnection, Row as _};
 
-use crate::batches::{self, Batches};
+use crate::batches::Batches;
 
 /// An expression for [`LastStatement::data`].
 pub(crate) const STAGED_DATA: &str = "decode(current_setting('outpost.data'), 'hex')";
@@ -95,7 +95,7 @@ impl Commit<'_> {
                  END, \
                  set_config('outpost.messages', $1, true) IS NULL, \
                  set_config('outpost.data', encode($2, 'hex'), true) IS NULL",
-                batches::read_expression()
+                self.batches.read_expression()
             );
             let stage = sqlx::query_as(AssertSqlSafe(stage)).bind(document).bind(data);
             let (setting, is_read_only, restricted_role): (String, _, _) =

@@ -4,6 +4,9 @@
 //! it is the first unfinished one. That is a separate statement, which the sender runs after its commit and the previous
 //! job's node after storing its result. Whichever of them comes last sees both changes, so neither waits for the other.
 //! On SQLite, triggers unblock the job in the transaction itself, and the statement only finds its queue.
+//!
+//! Identical unique jobs, or *twins*, also form a sequence. A sender above `READ COMMITTED` can neither see nor lock the
+//! other twins, so those that haven't started are merged here, after its commit.
 
 use std::collections::BTreeSet;
 
@@ -29,19 +32,37 @@ pub const UNBLOCK_CHUNK: usize = 2000;
 
 /// Unblocks the first job in each of the given sequences.
 ///
-/// Whoever has locked a blocked job has cancelled it or added to its sequence, and so runs this statement later.
+/// Whoever has locked a blocked job has cancelled it, added to its sequence or merged it, and so runs this statement later.
 const UNBLOCK: &str = concat!("WITH batch (_stream) AS (SELECT * FROM unnest($1)) ", include_str!("sql/unblock.sql"));
+/// Returns those of the given sequences that have several twins that haven't started.
+const FIND_TWINS: &str = "SELECT _stream FROM unnest($1) AS batch (_stream) WHERE ( \
+    SELECT is_unique FROM outpost_jobs WHERE stream = _stream AND length(stream) > 0 AND expires_ms = 0 AND claim = 0 \
+    ORDER BY number OFFSET 1 LIMIT 1)";
+/// Makes each twin due as early as those behind it, and deletes those behind the first one without a deadline.
+const MERGE_TWINS: &str = include_str!("sql/merge_twins.sql");
 
 impl NodeStore {
-    /// Unblocks the jobs that are first in the given sequences, and returns their queues.
+    /// Unblocks the jobs that are first in the given sequences, and returns the queues in which a job can now start earlier.
     pub async fn unblock_sequences(&self, sequences: &[Vec<u8>]) -> Result<Vec<String>, StoreError> {
-        let sql = match self.database.dialect() {
-            Dialect::Postgres => UNBLOCK,
-            Dialect::Sqlite => {
-                "SELECT queue FROM outpost_jobs WHERE stream = $1 AND length(stream) > 0 AND expires_ms = 0 \
-                 ORDER BY number LIMIT 1"
-            }
-        };
+        const READ_FIRST: &str = "SELECT queue FROM outpost_jobs WHERE stream = $1 AND length(stream) > 0 \
+                                  AND expires_ms = 0 ORDER BY number LIMIT 1";
+        if self.database.dialect() == Dialect::Sqlite {
+            return self.change_sequences(READ_FIRST, sequences).await;
+        }
+        let values = || vec![StoreValue::array(sequences, Vec::as_slice)];
+        let transaction = SqlTransaction::default().write(UNBLOCK, values()).read(FIND_TWINS, values());
+        let [unblocked, twins] = self.transact(transaction).await?;
+        let mut queues = unblocked.into_iter().map(|mut row| row.text()).collect::<Result<Vec<_>, _>>()?;
+        let twins = twins.into_iter().map(|mut row| row.bytes()).collect::<Result<Vec<_>, _>>()?;
+        if !twins.is_empty() {
+            queues.extend(self.change_sequences(MERGE_TWINS, &twins).await?);
+            queues.extend(self.change_sequences(UNBLOCK, &twins).await?);
+        }
+        Ok(queues)
+    }
+
+    /// Runs a statement that takes sequences and returns queues.
+    async fn change_sequences(&self, sql: &'static str, sequences: &[Vec<u8>]) -> Result<Vec<String>, StoreError> {
         let values = vec![StoreValue::array(sequences, Vec::as_slice)];
         let [rows] = self.transact(SqlTransaction::default().write(sql, values)).await?;
         rows.into_iter().map(|mut row| row.text()).collect()
