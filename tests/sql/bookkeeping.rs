@@ -127,12 +127,13 @@ async fn messages_do_not_take_the_snapshot_of_their_transaction() {
 }
 
 #[tokio::test]
-async fn commit_fails_if_its_messages_have_taken_the_snapshot() {
+async fn statement_fails_if_messages_have_taken_its_snapshot() {
     const ISOLATE: &str = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ";
     let shop = Shop::start(nodes(1)).await;
-    let tx = send_between_statements(&shop, ISOLATE, 260).await;
-    let error = tx.commit().await.unwrap_err().to_string();
-    assert!(error.contains("after its first query"), "{error}");
+    let mut tx = send_between_statements(&shop, ISOLATE, 256).await;
+    shop.senders.jobs.enqueue_in(&mut tx, job(256)).unwrap();
+    let errors = [run(&mut tx, "LOCK orders").await, tx.commit().await].map(|result| result.unwrap_err().to_string());
+    assert!(errors.iter().any(|error| error.contains("query a table first")), "{errors:?}");
 
     for first in ["", &format!("{ISOLATE}; SELECT FROM orders")] {
         send_between_statements(&shop, first, 260).await.commit().await.unwrap();
@@ -304,6 +305,32 @@ async fn messages_are_not_silently_lost_with_the_settings_of_their_transaction()
         run(&mut tx, script).await.unwrap();
         let error = tx.commit().await.unwrap_err().to_string();
         assert!(error.contains("`RESET ALL`"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn commit_names_the_statement_that_has_ended_its_transaction() {
+    let shop = Shop::start(nodes(1)).await;
+    for script in ["COMMIT", "ROLLBACK"] {
+        let mut tx = shop.senders.db.begin().await.unwrap();
+        run(&mut tx, script).await.unwrap();
+        shop.senders.jobs.enqueue_in(&mut tx, job(1)).unwrap();
+        let error = tx.commit().await.unwrap_err().to_string();
+        assert!(error.contains("has already ended this transaction"), "{error}");
+    }
+    assert_eq!(shop.database.sql("SELECT count(*) FROM outpost_jobs").await, ["0"]);
+}
+
+#[tokio::test]
+async fn message_after_a_failed_statement_fails_like_an_insert() {
+    let shop = Shop::start(nodes(1)).await;
+    for id in 0..20 {
+        let mut tx = shop.senders.db.begin().await.unwrap();
+        run(&mut tx, "SAVEPOINT a; SELECT 1 / 0").await.unwrap_err();
+        shop.senders.jobs.enqueue_in(&mut tx, job(id)).unwrap();
+        // Either this statement or the commit receives the first error.
+        let _ = run(&mut tx, "ROLLBACK TO a").await;
+        tx.commit().await.unwrap_err();
     }
 }
 

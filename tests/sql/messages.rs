@@ -10,6 +10,7 @@ use outpost_tests::{
     orders::{self, EffectsCall, Placed, Senders, Shipped},
     postgres::Postgres,
 };
+use sqlx::AssertSqlSafe;
 
 use crate::fixture::{Shop, probe, session, taken, wait_for_blocked, wait_for_rows};
 
@@ -230,6 +231,38 @@ async fn unique_jobs_are_merged_above_read_committed() {
     urgent.commit().await.unwrap();
     wait_for_rows(&shop.database, "SELECT count(*) FROM outpost_jobs WHERE expires_ms = 0", &["0"]).await;
     assert_eq!(shop.effects().await, ["indexed|1"]);
+}
+
+#[tokio::test]
+async fn merged_job_has_the_highest_priority() {
+    let shop = Shop::start(nodes(1)).await;
+    for level in ["READ COMMITTED", "REPEATABLE READ"] {
+        for priorities in [[0, 0], [2, 7], [3, 3]] {
+            let mut tx = shop.senders.db.begin().await.unwrap();
+            let isolate = AssertSqlSafe(format!("SET TRANSACTION ISOLATION LEVEL {level}"));
+            sqlx::raw_sql(isolate).execute(&mut *tx).await.unwrap();
+            for priority in priorities {
+                let call = EffectsCall::record(level.to_owned(), 1).after(Duration::from_secs(3600));
+                shop.senders.jobs.enqueue_unique_in(&mut tx, call.priority(priority)).unwrap();
+            }
+            tx.commit().await.unwrap();
+        }
+    }
+    wait_for_rows(&shop.database, "SELECT priority FROM outpost_jobs", &["7", "7"]).await;
+}
+
+#[tokio::test]
+async fn twins_with_deadlines_are_merged_into_the_first_and_the_one_that_lasts_longest() {
+    const HOUR: Duration = Duration::from_secs(3600);
+    let shop = Shop::start(nodes(1)).await;
+    for hours in [2, 3, 5, 4] {
+        let mut tx = shop.senders.db.begin().await.unwrap();
+        let call = EffectsCall::record("indexed".to_owned(), 1).after(HOUR).within(HOUR * hours);
+        shop.senders.jobs.enqueue_unique_in(&mut tx, call).unwrap();
+        tx.commit().await.unwrap();
+    }
+    let deadlines = "SELECT round((deadline_ms - due_ms) / 3600000.0) FROM outpost_jobs ORDER BY number";
+    wait_for_rows(&shop.database, deadlines, &["2", "5"]).await;
 }
 
 #[tokio::test]

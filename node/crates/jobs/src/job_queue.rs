@@ -228,9 +228,10 @@ impl<R: Receivers> JobQueue<R> {
     ///
     /// Use this for work that reads the current state, such as updating a search index. Whichever job remains starts
     /// after the commit, so it sees this transaction's changes. If the other one is already running, this one waits for it
-    /// to finish. Unique jobs are only ordered among themselves.
+    /// to finish, including its retries. Unique jobs are only ordered among themselves.
     ///
-    /// The remaining job is due at the earlier of the two times. A duplicate is never an error, at any isolation level.
+    /// The remaining job gets the earlier time and the higher priority. A duplicate is never an error, at any isolation
+    /// level.
     ///
     /// # Examples
     ///

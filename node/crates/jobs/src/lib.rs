@@ -25,7 +25,7 @@
 //! 1. `outpost-sqlx` has the transactions at both ends. `tx` and `commit` store the messages of a `Tx`. `method` and
 //!    `delivery` begin the `Tx` of a method, and add the pending end to its commit.
 //! 2. `outpost-store` has the ID of an attempt in `delivery`, the row and its statements in `jobs`, and the functions
-//!    `outpost_send_3` and `outpost_end_job` in `src/migrations`. A pending end is the column `mark` there, which
+//!    `outpost_send_4` and `outpost_end_job` in `src/migrations`. A pending end is the column `mark` there, which
 //!    is 2 for `Applied`, and a sequence is `stream`.
 //!
 //! A job is a row in the store that belongs to no node. Notices are broadcasts, and only hints: whoever receives one

@@ -1,7 +1,7 @@
 //! The messages of a SQL transaction, which become jobs in a single statement at its end.
 //!
 //! ```text
-//! enqueue_in, send, publish ─▶ jobs ───────▶ outpost_send_3 ─▶ COMMIT ─┬─▶ wake the workers
+//! enqueue_in, send, publish ─▶ jobs ───────▶ outpost_send_4 ─▶ COMMIT ─┬─▶ wake the workers
 //! send_in ───────────────────▶ broadcasts ─────────────────────────────┴─▶ send them, or a gap
 //! ```
 //!
@@ -163,7 +163,7 @@ impl Messages {
         let Some((runner, schema)) = &self.destination else {
             return Ok(("SELECT $1::text".to_owned(), String::new()));
         };
-        Ok((format!("SELECT \"{schema}\".outpost_send_3($1::text::jsonb)"), self.encode(Some(runner.store_id()))))
+        Ok((format!("SELECT \"{schema}\".outpost_send_4($1::text::jsonb)"), self.encode(Some(runner.store_id()))))
     }
 
     /// Sends the broadcasts, and tells the nodes about the jobs.
@@ -187,7 +187,7 @@ impl Messages {
         self.is_submitted = true;
     }
 
-    /// Returns the argument of `outpost_send_3`, or `None` if there is nothing to store.
+    /// Returns the argument of `outpost_send_4`, or `None` if there is nothing to store.
     #[doc(hidden)]
     #[must_use]
     pub fn document(&self) -> Option<String> {

@@ -26,10 +26,14 @@ pub(crate) const INITIALIZE: &str = "SET LOCAL outpost.batches = '0 0'";
 const SHARED: &str = "coalesce(current_setting('outpost.batches', true), '')";
 /// The number of batches that have their own setting.
 const SEPARATE_BATCHES: usize = 256;
-/// A condition that holds if the snapshot lasts for the whole transaction, and the application has not queried a table.
-const IS_SNAPSHOT_EARLY: &str = "current_setting('transaction_isolation') IN ('repeatable read', 'serializable') \
-    AND NOT EXISTS (SELECT FROM pg_locks WHERE pid = pg_backend_pid() AND relation <> 'pg_locks'::regclass \
-        AND mode IN ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock'))";
+/// Fails if the snapshot lasts for the whole transaction, and the application has not queried a table to take it.
+const CHECK_SNAPSHOT: &str = "DO $$ BEGIN \
+    IF current_setting('transaction_isolation') NOT IN ('repeatable read', 'serializable') THEN RETURN; END IF; \
+    PERFORM FROM pg_locks WHERE pid = pg_backend_pid() AND relation <> 'pg_locks'::regclass \
+        AND mode IN ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock'); \
+    IF NOT FOUND THEN \
+        RAISE 'too many messages were sent before this transaction has taken its snapshot; query a table first'; \
+    END IF; END $$;";
 /// How long [`finish_statements`] can block its task.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -39,8 +43,8 @@ pub(crate) struct Batches {
     recorded: Vec<Range<usize>>,
     /// The position of the next message at the previous statement.
     previous: usize,
-    /// Whether a batch could not be recorded.
-    is_incomplete: bool,
+    /// The reason why a batch could not be recorded, unless the application's next statement has received that.
+    error: Option<sqlx::Error>,
 }
 
 impl Batches {
@@ -51,13 +55,24 @@ impl Batches {
             return;
         }
         if !finish_statements(connection) {
-            self.is_incomplete = true;
+            self.error.get_or_insert(sqlx::Error::InvalidArgument(
+                "cannot tell which messages belong to this transaction, because one was sent while a dropped query or \
+                 nested transaction was still running; await the query, or the nested transaction's `rollback`"
+                    .to_owned(),
+            ));
             return;
         }
         let number = self.recorded.len();
         self.recorded.push(start..position);
-        // The first poll sends the statement, and the connection's next user receives its response, or its error.
-        let _ = run(connection, &record_statement(number)).now_or_never();
+        // The first poll sends the statement. Unless it is that fast, the connection's next user receives its response.
+        if let Some(Err(error)) = run(connection, &record_statement(number)).now_or_never() {
+            self.error.get_or_insert(error);
+        }
+    }
+
+    /// Returns an error if a batch could not be recorded.
+    pub(crate) fn check(&mut self) -> Result<(), sqlx::Error> {
+        self.error.take().map_or(Ok(()), Err)
     }
 
     /// Returns an expression for the argument of [`Batches::take_rolled_back`].
@@ -71,24 +86,11 @@ impl Batches {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.recorded.is_empty() && !self.is_incomplete
+        self.recorded.is_empty()
     }
 
     /// Forgets all batches, and returns the positions of the messages that are not left according to `setting`.
     pub(crate) fn take_rolled_back(&mut self, setting: &str) -> Result<Vec<Range<usize>>, sqlx::Error> {
-        if self.is_incomplete {
-            return Err(sqlx::Error::InvalidArgument(
-                "cannot tell which messages belong to this transaction, because one was sent while a dropped query or \
-                 nested transaction was still running; await the query, or the nested transaction's `rollback`"
-                    .to_owned(),
-            ));
-        }
-        if setting.starts_with("early") {
-            return Err(sqlx::Error::InvalidArgument(format!(
-                "this transaction has sent messages between more than {SEPARATE_BATCHES} statements without querying a \
-                 table, which may have taken its snapshot too early; send them after its first query"
-            )));
-        }
         let mut recorded = std::mem::take(&mut self.recorded);
         let bounds: Option<Vec<usize>> = setting.split(' ').map(|bound| bound.parse().ok()).collect();
         if bounds.is_none() && !recorded.is_empty() {
@@ -112,11 +114,9 @@ fn record_statement(number: usize) -> String {
     if number < SEPARATE_BATCHES {
         return format!("SET LOCAL outpost.batch_{number} = '{bounds}'");
     }
-    let mut shared = format!("replace({SHARED} || ' {bounds}', ' {number} {number} ', ' ')");
-    if number == SEPARATE_BATCHES {
-        shared = format!("CASE WHEN {IS_SNAPSHOT_EARLY} THEN 'early' ELSE {shared} END");
-    }
-    format!("SELECT set_config('outpost.batches', {shared}, true) IS NULL")
+    let check = if number == SEPARATE_BATCHES { CHECK_SNAPSHOT } else { "" };
+    let shared = format!("replace({SHARED} || ' {bounds}', ' {number} {number} ', ' ')");
+    format!("{check} SELECT set_config('outpost.batches', {shared}, true) IS NULL")
 }
 
 /// Waits for a statement that nobody awaits, such as the rollback of a dropped nested transaction. Returns `false` if that

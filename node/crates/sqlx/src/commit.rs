@@ -10,7 +10,7 @@
 
 use outpost_core::config::SchemaName;
 use outpost_jobs::messages::Messages;
-use outpost_migrate::text::{literal, run};
+use outpost_migrate::text::{code, literal, run};
 use outpost_postgres::COMMIT_PREFIX;
 use sqlx::{AssertSqlSafe, PgConnection, Row as _};
 
@@ -18,6 +18,10 @@ use crate::batches::Batches;
 
 /// An expression for [`LastStatement::data`].
 pub(crate) const STAGED_DATA: &str = "decode(current_setting('outpost.data'), 'hex')";
+/// An expression for the messages, which is null if the application has ended the transaction.
+const STAGED_MESSAGES: &str = "nullif(current_setting('outpost.messages'), '')::jsonb";
+/// The SQLSTATE `no_active_sql_transaction`.
+const NO_TRANSACTION: &str = "25P01";
 /// A condition that holds if the application has made the transaction read-only, and it has nothing to commit.
 const IS_READ_ONLY: &str = "current_setting('transaction_read_only') = 'on' \
     AND current_setting('default_transaction_read_only') = 'off' AND pg_current_xact_id_if_assigned() IS NULL";
@@ -49,6 +53,7 @@ struct Staged {
 impl Commit<'_> {
     /// Commits, and leaves the connection in a new transaction, since sqlx still counts one as open.
     pub(crate) async fn run(mut self) -> Result<(), sqlx::Error> {
+        self.batches.check()?;
         self.messages.find_cancelled_jobs().await.map_err(std::io::Error::other)?;
         let mut staged = self.stage().await?;
         self.messages.submit();
@@ -62,8 +67,7 @@ impl Commit<'_> {
 
         let mut script = String::new();
         if staged.has_messages {
-            script +=
-                &format!("SELECT \"{}\".outpost_send_3(current_setting('outpost.messages')::jsonb);", self.schema);
+            script += &format!("SELECT \"{}\".outpost_send_4({STAGED_MESSAGES});", self.schema);
         }
         if let Some(last) = &self.last {
             script += &format!("{};", last.sql);
@@ -115,7 +119,16 @@ impl Commit<'_> {
 async fn commit_with(connection: &mut PgConnection, script: &str) -> Result<(), sqlx::Error> {
     // The `SHOW` needs no plan, and its column marks the response as ours. It also fails in a transaction that has failed,
     // in which `COMMIT` would roll back and report success.
-    let rows = run(connection, &format!("{COMMIT_PREFIX} SHOW transaction_deferrable; {script}")).await?;
+    let rows = match run(connection, &format!("{COMMIT_PREFIX} SHOW transaction_deferrable; {script}")).await {
+        Err(error) if code(&error) == Some(NO_TRANSACTION) => {
+            return Err(sqlx::Error::InvalidArgument(
+                "a `COMMIT` or `ROLLBACK` statement has already ended this transaction, so its changes may have been \
+                 committed without its messages or the end of its job; remove that statement"
+                    .to_owned(),
+            ));
+        }
+        result => result?,
+    };
     let is_own_response = rows.first().is_some_and(|row| row.try_column("transaction_deferrable").is_ok());
     if !is_own_response {
         return Err(sqlx::Error::Protocol("the outcome of the commit is unknown, because a `COPY` was dropped".into()));

@@ -43,6 +43,7 @@ pub const MIGRATIONS: &[Migration] = &[
         postgres: include_str!("migrations/002-postgres.sql"),
     },
     Migration { sqlite: "", postgres: include_str!("migrations/003-postgres.sql") },
+    Migration { sqlite: "", postgres: include_str!("migrations/004-postgres.sql") },
 ];
 
 /// Returns a script that applies the `migrations` that a SQLite database with version `from` lacks. An empty database

@@ -1,4 +1,4 @@
-//! The JSON document that `outpost_send_3` takes. This module performs no I/O.
+//! The JSON document that `outpost_send_4` takes. This module performs no I/O.
 
 use std::collections::BTreeSet;
 
@@ -102,6 +102,7 @@ fn records<'a>(jobs: &[&'a SentJob]) -> Vec<JobRecord<'a>> {
             && let Some(twin) = records.get_mut(position)
         {
             twin.due_ms = twin.due_ms.min(sent.job.due_at.0);
+            twin.priority = twin.priority.max(sent.job.priority);
         } else {
             records.push(sent.record());
         }

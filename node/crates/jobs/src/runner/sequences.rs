@@ -2,9 +2,12 @@
 //!
 //! If the node crashes in between, or the statement fails, the next backlog scan unblocks the job.
 
-use std::mem;
+use std::{collections::BTreeSet, mem};
 
-use outpost_store::{engine::StoreError, jobs::sequences::UNBLOCK_CHUNK};
+use outpost_store::{
+    engine::StoreError,
+    jobs::sequences::{UNBLOCK_CHUNK, Unblocked},
+};
 
 use super::JobRunner;
 
@@ -23,20 +26,31 @@ pub(crate) async fn run(runner: &JobRunner) {
         let sequences = Vec::from_iter(mem::take(&mut *runner.changed_sequences.lock()));
         for chunk in sequences.chunks(UNBLOCK_CHUNK) {
             // The node's health probe reports store failures.
-            match runner.store.unblock_sequences(chunk).await {
-                Ok(queues) => announce(runner, &queues),
-                Err(_) => runner.count_now.notify_one(),
+            if unblock(runner, chunk).await.is_err() {
+                runner.count_now.notify_one();
             }
         }
     }
 }
 
+async fn unblock(runner: &JobRunner, sequences: &[Vec<u8>]) -> Result<(), StoreError> {
+    follow_up(runner, runner.store.unblock_sequences(sequences).await?).await
+}
+
 pub(crate) async fn unblock_all(runner: &JobRunner) -> Result<(), StoreError> {
-    announce(runner, &runner.store.unblock_all_sequences().await?);
+    follow_up(runner, runner.store.unblock_all_sequences().await?).await
+}
+
+/// Wakes the workers of the jobs that have been unblocked, and then merges unique jobs.
+async fn follow_up(runner: &JobRunner, unblocked: Unblocked) -> Result<(), StoreError> {
+    announce(runner, &unblocked.queues);
+    for chunk in unblocked.with_twins.chunks(UNBLOCK_CHUNK) {
+        announce(runner, &runner.store.merge_twins(chunk).await?);
+    }
     Ok(())
 }
 
-fn announce(runner: &JobRunner, queues: &[String]) {
+fn announce(runner: &JobRunner, queues: &BTreeSet<String>) {
     for queue in queues {
         runner.announce(queue);
     }

@@ -38,44 +38,60 @@ const UNBLOCK: &str = concat!("WITH batch (_stream) AS (SELECT * FROM unnest($1)
 const FIND_TWINS: &str = "SELECT _stream FROM unnest($1) AS batch (_stream) WHERE ( \
     SELECT is_unique FROM outpost_jobs WHERE stream = _stream AND length(stream) > 0 AND expires_ms = 0 AND claim = 0 \
     ORDER BY number OFFSET 1 LIMIT 1)";
-/// Makes each twin due as early as those behind it, and deletes those behind the first one without a deadline.
+/// Keeps the first twin and the one with the latest deadline, and gives them the earliest time and the highest priority.
 const MERGE_TWINS: &str = include_str!("sql/merge_twins.sql");
 
+/// The result of unblocking sequences.
+#[derive(Debug, Default)]
+pub struct Unblocked {
+    /// The queues of the jobs that have been unblocked.
+    pub queues: BTreeSet<String>,
+    /// The sequences that need [`NodeStore::merge_twins`].
+    pub with_twins: Vec<Vec<u8>>,
+}
+
 impl NodeStore {
-    /// Unblocks the jobs that are first in the given sequences, and returns the queues in which a job can now start earlier.
-    pub async fn unblock_sequences(&self, sequences: &[Vec<u8>]) -> Result<Vec<String>, StoreError> {
+    /// Unblocks the jobs that are first in the given sequences.
+    pub async fn unblock_sequences(&self, sequences: &[Vec<u8>]) -> Result<Unblocked, StoreError> {
         const READ_FIRST: &str = "SELECT queue FROM outpost_jobs WHERE stream = $1 AND length(stream) > 0 \
                                   AND expires_ms = 0 ORDER BY number LIMIT 1";
         if self.database.dialect() == Dialect::Sqlite {
-            return self.change_sequences(READ_FIRST, sequences).await;
+            return Ok(Unblocked {
+                queues: self.change_sequences(READ_FIRST, sequences).await?,
+                with_twins: Vec::new(),
+            });
         }
         let values = || vec![StoreValue::array(sequences, Vec::as_slice)];
         let transaction = SqlTransaction::default().write(UNBLOCK, values()).read(FIND_TWINS, values());
-        let [unblocked, twins] = self.transact(transaction).await?;
-        let mut queues = unblocked.into_iter().map(|mut row| row.text()).collect::<Result<Vec<_>, _>>()?;
-        let twins = twins.into_iter().map(|mut row| row.bytes()).collect::<Result<Vec<_>, _>>()?;
-        if !twins.is_empty() {
-            queues.extend(self.change_sequences(MERGE_TWINS, &twins).await?);
-            queues.extend(self.change_sequences(UNBLOCK, &twins).await?);
-        }
+        let [queues, with_twins] = self.transact(transaction).await?;
+        Ok(Unblocked {
+            queues: queues.into_iter().map(|mut row| row.text()).collect::<Result<_, _>>()?,
+            with_twins: with_twins.into_iter().map(|mut row| row.bytes()).collect::<Result<_, _>>()?,
+        })
+    }
+
+    /// Merges the twins in each of the given sequences, and returns the queues in which a job can now start earlier.
+    pub async fn merge_twins(&self, sequences: &[Vec<u8>]) -> Result<BTreeSet<String>, StoreError> {
+        let mut queues = self.change_sequences(MERGE_TWINS, sequences).await?;
+        queues.extend(self.change_sequences(UNBLOCK, sequences).await?);
         Ok(queues)
     }
 
     /// Runs a statement that takes sequences and returns queues.
-    async fn change_sequences(&self, sql: &'static str, sequences: &[Vec<u8>]) -> Result<Vec<String>, StoreError> {
+    async fn change_sequences(&self, sql: &'static str, sequences: &[Vec<u8>]) -> Result<BTreeSet<String>, StoreError> {
         let values = vec![StoreValue::array(sequences, Vec::as_slice)];
         let [rows] = self.transact(SqlTransaction::default().write(sql, values)).await?;
         rows.into_iter().map(|mut row| row.text()).collect()
     }
 
     /// Like [`NodeStore::unblock_sequences`], but for all of them, a chunk at a time.
-    pub async fn unblock_all_sequences(&self) -> Result<Vec<String>, StoreError> {
+    pub async fn unblock_all_sequences(&self) -> Result<Unblocked, StoreError> {
         const READ: &str = "SELECT stream FROM outpost_jobs WHERE stream > $1 AND length(stream) > 0 AND expires_ms = 0 \
                             ORDER BY stream LIMIT $2";
+        let mut all = Unblocked::default();
         if self.database.dialect() == Dialect::Sqlite {
-            return Ok(Vec::new());
+            return Ok(all);
         }
-        let mut queues = BTreeSet::new();
         let mut after = Vec::new();
         loop {
             let values = vec![after.as_slice().into(), (UNBLOCK_CHUNK as i64).into()];
@@ -85,12 +101,14 @@ impl NodeStore {
             after.clone_from(last);
             let is_last_chunk = sequences.len() < UNBLOCK_CHUNK;
             sequences.dedup();
-            queues.extend(self.unblock_sequences(&sequences).await?);
+            let Unblocked { queues, with_twins } = self.unblock_sequences(&sequences).await?;
+            all.queues.extend(queues);
+            all.with_twins.extend(with_twins);
             if is_last_chunk {
                 break;
             }
         }
-        Ok(Vec::from_iter(queues))
+        Ok(all)
     }
 
     /// Returns the ID of the first unfinished job in a sequence.
