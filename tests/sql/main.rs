@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod adoption;
+mod backlog;
 mod bookkeeping;
 mod cancellation;
 mod fixture;

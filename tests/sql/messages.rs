@@ -85,7 +85,7 @@ async fn commit_finishes_without_its_caller_and_an_unknown_outcome_is_a_gap() {
     committed.unwrap_err();
     within("the gap", changes.recv()).await.unwrap_err();
 
-    // The sender's node is gone by the time that this commits, so only a backlog scan finds the jobs.
+    // The sender's node is gone by the time that this commits, so only a poll finds the jobs.
     assert!(order(&shop.senders, 3).await.commit().now_or_never().is_none());
     wait_for_blocked(&shop.database, 1).await;
     shop.cluster.wait_idle().await;

@@ -5,10 +5,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use outpost_proto::admin::v1::{DeliveryFilter, EntitiesRequest, change_deliveries_request::Action};
+use outpost_proto::admin::v1::{DeliveryFilter, EntitiesRequest, MethodBacklog, change_deliveries_request::Action};
 use outpost_testkit::{until, within};
 use outpost_tests::{
-    admin::{change_deliveries, wait_for_deliveries},
+    admin::{change_deliveries, wait_for_deliveries, wait_for_method},
     cards::{Card, CardClient, CardRig, EMAIL, LINES, Op, RANK, Reader, TEXT, indexed},
     cluster::{TestCluster, nodes},
     counters::{DURABLE, PLAIN, add, start, with_id},
@@ -16,6 +16,7 @@ use outpost_tests::{
         counter,
         v1::{CounterHandle, Later, Step},
     },
+    orders::{self, SendersHandle},
     post::{
         self, Desk,
         v1::{Batch, SourceHandle},
@@ -290,6 +291,62 @@ async fn cost_of_a_statement_is_independent_of_statistics_and_backlog() {
         cluster.restart("n1").await;
         database.check(&cluster, statistics).await;
     }
+}
+
+/// Copies the job that has run: 40,000 times each for next month and as history, and once as a job that is due.
+const WAITING_JOBS: &str = "
+    INSERT INTO outpost_jobs (
+        id, nonce, priority, created_ms, due_ms, since_ms, deadline_ms, expires_ms, state, queue, key, sender, sender_key,
+        receiver_key, reply_to, payload
+    )
+    SELECT copy.state || n, n, 0, created_ms, created_ms + delay_ms, created_ms + delay_ms, 0, copy.expires_ms, copy.state,
+        queue, key, sender, '', '', '', payload
+    FROM (SELECT * FROM outpost_jobs WHERE queue = '/Effects/record' ORDER BY number LIMIT 1) AS job,
+        (VALUES ('scheduled', 40000, 2600000000, 0), ('succeeded', 40000, 0, 1::bigint << 50), ('scheduled', 0, 1, 0))
+            AS copy (state, count, delay_ms, expires_ms),
+        generate_series(least(count, 1), count) AS n";
+
+/// INV-36.
+#[tokio::test]
+async fn jobs_that_are_not_due_are_only_read_to_count_them_after_a_change() {
+    const FULL_COUNT: &str = "SELECT count(*), 9223372036854775807";
+    const POLL: &str = "waiting_groups";
+    let mut database = ExplainingServer::start().await;
+    let setup = nodes(1).set("store.url", &database.server.url()).set("delivery.max_backlog", "50000");
+    let mut cluster = setup.start(orders::app).await;
+    cluster.handle::<SendersHandle>("n1").place(1, 1).await.unwrap();
+    cluster.wait_idle().await;
+    cluster.stop("n1").await;
+    database.server.sql(&format!("DELETE FROM effects; {WAITING_JOBS}")).await;
+    database.executions().await;
+
+    cluster.restart("n1").await;
+    let is_settled =
+        |it: &MethodBacklog| (40_000..=40_001).contains(&it.pending) && it.delivered == 1 && it.lag_ms.is_none();
+    wait_for_method(&cluster, "effects", "/Effects/record", is_settled).await;
+    assert_eq!(database.server.sql("SELECT kind FROM effects").await, ["job"]);
+    assert_eq!(cluster.view_at("n1").await.problems, [""; 0]);
+    let mut largest_count = 0;
+    for Execution { explanation, blocks } in database.executions().await {
+        if explanation.contains(FULL_COUNT) {
+            largest_count = largest_count.max(blocks);
+        } else if explanation.contains("outpost_jobs_") {
+            assert!(blocks <= MAX_BLOCKS, "read {blocks} blocks: {explanation}");
+        }
+    }
+    assert!(largest_count > MAX_BLOCKS, "the backlog is too small for a scan to exceed the limit");
+
+    let mut later = Vec::new();
+    until("three polls in a row that count nothing", async || {
+        // Any change to the cluster causes a poll.
+        cluster.pause("Effects/held").await;
+        cluster.resume("Effects/held").await;
+        later.extend(database.executions().await);
+        let since_count = later.iter().rev().take_while(|it| !it.contains("AS sample"));
+        let polls = since_count.filter(|it| it.contains(POLL)).count();
+        if polls >= 3 { Ok(()) } else { Err(format!("{polls} polls")) }
+    })
+    .await;
 }
 
 /// Creates some entities, and returns the median number of blocks that their loads and commits read.

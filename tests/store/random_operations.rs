@@ -354,10 +354,16 @@ impl RandomOperations {
         let id = job_id(&mut self.rng);
         let sequence = sequence_of(pick(&mut self.rng, &MODULES), pick(&mut self.rng, &KEYS));
         let filter = mail_jobs(pick(&mut self.rng, &QUEUE_KEYS));
+        let mut counts = Vec::new();
+        for group in self.store.job_groups().await.unwrap() {
+            let summary = self.store.summarize_jobs(&group, 1000).await.unwrap();
+            let capped = self.store.count_jobs(&group, 2).await.unwrap().jobs;
+            counts.push((group, summary, capped));
+        }
         let result = (
             unnumbered(self.store.job(&id).await.unwrap()),
             self.store.first_in_sequence(&sequence).await.unwrap(),
-            sorted(self.store.count_jobs().await.unwrap()),
+            sorted(counts),
             sorted(unnumbered(self.store.finished_jobs(None, &filter, 100).await.unwrap())),
             sorted(unnumbered(self.store.database.unfinished_jobs(JobState::Ready, &filter, 1000).await.unwrap())),
         );

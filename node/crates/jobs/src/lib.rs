@@ -11,7 +11,9 @@
 //!            ─▶ runner::transition decides the next state ─▶ runner::claimed_attempt: save
 //!
 //! any node:  runner::sweeper releases the claims of dead processes, and ends cancelled and expired jobs
-//!            runner::backlog counts the jobs, and wakes the workers that have missed a notice
+//!            runner::poller wakes the workers that have missed a notice
+//!
+//! one node:  runner::counter counts a queue's jobs ─▶ runner::backlog reports them
 //! ```
 //!
 //! An attempt is a gRPC call, even on one node, whose header `DELIVERY_ID` names the job and its claim. If the method takes

@@ -21,10 +21,10 @@ use crate::{
 
 /// Returns an error if the method already has as many unfinished jobs as it may.
 pub(crate) fn check_backlog(runner: &JobRunner, method: &str) -> Result<(), Status> {
-    let limit = runner.policy.max_backlog;
-    if runner.pending(method) < limit {
+    if !runner.queue(method).is_at_limit() {
         return Ok(());
     }
+    let limit = runner.policy.max_backlog;
     Err(Status::resource_exhausted(format!(
         "job backlog is full: `{method}` has {limit} unfinished jobs (`delivery.max_backlog`); run `outpost job list` \
          for details"

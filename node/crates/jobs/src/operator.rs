@@ -74,8 +74,8 @@ impl JobRunner {
 
     /// Returns the ID of a module's cron job, or else the names of those that it has.
     pub async fn find_cron_job(&self, module: &str, name: &str) -> Result<Result<String, Vec<String>>, StoreError> {
-        let counts = self.store.count_jobs().await?;
-        let all = counts.iter().filter_map(|count| cron_name(&count.queue));
+        let groups = self.store.job_groups().await?;
+        let all = groups.iter().filter_map(|group| cron_name(&group.queue));
         let mut names: Vec<String> =
             all.filter(|(owner, _)| *owner == module).map(|(_, name)| name.to_owned()).collect();
         names.sort();
@@ -156,13 +156,13 @@ impl JobRunner {
         if !selection.has_kind(DeliveryKind::Job) && !selection.has_kind(DeliveryKind::Cron) {
             return Ok(selected);
         }
-        for count in self.store.count_jobs().await? {
-            let (kind, name) = match cron_name(&count.queue) {
+        for group in self.store.job_groups().await? {
+            let (kind, name) = match cron_name(&group.queue) {
                 Some((_, name)) => (DeliveryKind::Cron, name),
-                None => (DeliveryKind::Job, count.queue.as_str()),
+                None => (DeliveryKind::Job, group.queue.as_str()),
             };
-            let is_dead_letter = count.state == JobState::DeadLetter;
-            if self.module_of(&count.queue) != module
+            let is_dead_letter = group.state == JobState::DeadLetter;
+            if self.module_of(&group.queue) != module
                 || !selection.has_kind(kind)
                 || !selection.matches(selection.key.as_ref(), name, is_dead_letter)
             {
@@ -170,8 +170,8 @@ impl JobRunner {
             }
             let key = selection.key.as_ref().map_or(&[][..], Key::as_bytes);
             let filter =
-                JobFilter { queue: &count.queue, state: count.state, key, only_failed: !includes_healthy(kind) };
-            selected.push(SelectedJobs { ids: self.store.find_jobs(&filter).await?, queue: count.queue });
+                JobFilter { queue: &group.queue, state: group.state, key, only_failed: !includes_healthy(kind) };
+            selected.push(SelectedJobs { ids: self.store.find_jobs(&filter).await?, queue: group.queue });
         }
         Ok(selected)
     }

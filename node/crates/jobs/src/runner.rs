@@ -2,12 +2,14 @@
 
 mod backlog;
 pub(crate) mod claimed_attempt;
+mod counter;
 mod hosts;
 mod housekeeping;
 mod method;
 mod notices;
 mod pacer;
 mod planner;
+mod poller;
 pub mod queue_state;
 mod sequences;
 mod sql_window;
@@ -41,6 +43,7 @@ use crate::{
     queue_options::QueueOptions,
     routes::MethodRoutes,
 };
+use counter::Counter;
 use notices::JobNotice;
 use queue_state::QueueState;
 
@@ -97,10 +100,11 @@ pub struct JobRunner {
     on_unsent: Notify,
     pub(crate) changed_sequences: Mutex<IndexSet<Vec<u8>>>,
     pub(crate) on_changed_sequence: Notify,
+    pub(crate) on_blocked_jobs: Notify,
     pub(crate) sweep_now: Notify,
-    pub(crate) count_now: Notify,
-    /// Held during a backlog scan, so that an older one cannot overwrite the result of a newer one.
-    pub(crate) counting: tokio::sync::Mutex<()>,
+    pub(crate) poll_now: Notify,
+    /// Locked during a poll, so that an older one cannot overwrite the result of a newer one.
+    counter: tokio::sync::Mutex<Counter>,
 }
 
 debug_fields!(JobRunner {});
@@ -158,9 +162,10 @@ impl JobRunner {
             on_unsent: Notify::new(),
             changed_sequences: Mutex::default(),
             on_changed_sequence: Notify::new(),
+            on_blocked_jobs: Notify::new(),
             sweep_now: Notify::new(),
-            count_now: Notify::new(),
-            counting: tokio::sync::Mutex::default(),
+            poll_now: Notify::new(),
+            counter: tokio::sync::Mutex::default(),
         })
     }
 
@@ -233,11 +238,6 @@ impl JobRunner {
     pub(crate) async fn next_method_queues(&self) -> Vec<Arc<QueueState>> {
         self.on_new_queue.notified().await;
         mem::take(&mut *self.new_queues.lock())
-    }
-
-    /// Returns the number of a queue's unfinished jobs as of the last backlog scan.
-    pub fn pending(&self, queue: &str) -> u64 {
-        self.queue(queue).stats.lock().counts.pending()
     }
 
     /// Returns `true` if a job belongs to a deleted tenant (INV-24).

@@ -10,6 +10,7 @@
 //! primary key, which it would do whenever its statistics say that no job is in that state.
 
 pub mod claims;
+pub mod counts;
 pub mod output;
 pub mod row;
 pub mod scans;

@@ -1,91 +1,23 @@
-//! Counts the unfinished jobs, and reports them in `outpost status` and in the metrics.
+//! Reports the unfinished jobs in `outpost status` and in the metrics.
 //!
-//! The reports of all nodes are added up, so only the first host of a queue's module includes the counts from the store.
+//! The reports of all nodes are added up, so only a queue's *reporter* includes the counts from the store. That is the
+//! first host of its module.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use outpost_module::supervision::{Problem, Supervisor};
 use outpost_proto::{
     admin::v1::{Backlog, MethodBacklog},
-    delivery::{ALL_DELIVERIES, DeliveryKind, JobState},
+    delivery::{ALL_DELIVERIES, DeliveryKind},
     id::ModuleName,
 };
-use outpost_store::engine::StoreError;
-use tokio::time::{Instant, sleep};
 
 use super::{
     JobRunner,
+    counter::ReadFailure,
     queue_state::{QueueCounts, QueueState, cron_name},
-    sequences,
 };
 use crate::delivery::source::{CRASH_SUSPECTS_MESSAGE, MAX_LAG_MS, MISSING_METHOD_PREFIX};
-
-/// Minimum interval between two scans.
-const MIN_INTERVAL: Duration = Duration::from_millis(500);
-/// Interval between scans while nothing happens. They find the jobs whose notices were lost.
-const IDLE_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Scans the backlog whenever jobs may have changed. Never returns.
-pub(crate) async fn run(runner: &JobRunner) {
-    let mut conditions = runner.store.condition();
-    let mut states = runner.states.clone();
-    loop {
-        let started_at = Instant::now();
-        // The node's health probe reports store failures.
-        let is_busy = count(runner).await.unwrap_or(true);
-        runner.sweep_now.notify_one();
-        // A scan reads the whole backlog, so limit those of all nodes together to about 5% of the time.
-        let nodes = states.borrow_and_update().incarnations().count().max(1) as u32;
-        sleep((started_at.elapsed() * 20 * nodes).clamp(MIN_INTERVAL, IDLE_INTERVAL * nodes)).await;
-        if is_busy {
-            continue;
-        }
-        tokio::select! {
-            () = runner.count_now.notified() => {}
-            () = runner.clock.sleep(IDLE_INTERVAL) => {}
-            Ok(()) = conditions.changed() => {}
-            Ok(()) = states.changed() => {}
-        }
-    }
-}
-
-/// Scans the backlog, and returns `true` if any job is running.
-pub(crate) async fn count(runner: &JobRunner) -> Result<bool, StoreError> {
-    let _counting = runner.counting.lock().await;
-    let mut by_queue: BTreeMap<String, QueueCounts> = BTreeMap::new();
-    for count in runner.store.count_jobs().await? {
-        let queue = runner.queue(&count.queue);
-        let counts = by_queue.entry(count.queue).or_default();
-        match count.state {
-            JobState::Scheduled => counts.scheduled = count.jobs,
-            JobState::Blocked => counts.blocked = count.jobs,
-            JobState::Ready => counts.ready = count.jobs,
-            JobState::Running => counts.running = count.jobs,
-            _ => counts.dead_letters = count.jobs,
-        }
-        if matches!(count.state, JobState::Scheduled | JobState::Ready) {
-            counts.since = Some(counts.since.map_or(count.since, |since| since.min(count.since)));
-            let planned = queue.progress.borrow().1;
-            if count.state == JobState::Ready || planned.is_none_or(|planned| planned > count.first_due) {
-                queue.wake();
-            }
-        }
-        if counts.error.is_empty() {
-            counts.error = count.error;
-        }
-    }
-    if by_queue.values().any(|counts| counts.blocked > 0) {
-        sequences::unblock_all(runner).await?;
-    }
-    let is_busy = by_queue.values().any(|counts| counts.running > 0);
-    for queue in runner.queues() {
-        queue.stats.lock().counts = by_queue.remove(&queue.name).unwrap_or_default();
-    }
-    for supervisor in &runner.supervisors {
-        runner.report_problems(supervisor);
-    }
-    Ok(is_busy)
-}
 
 impl JobRunner {
     /// Lets each module's supervisor ask for the backlogs of the module's jobs.
@@ -104,7 +36,7 @@ impl JobRunner {
         self.queues().into_iter().filter(move |queue| queue.module == *module)
     }
 
-    fn is_reporter(&self, queue: &QueueState) -> bool {
+    pub(crate) fn is_reporter(&self, queue: &QueueState) -> bool {
         // The row of a cron job stays behind when a release removes the job.
         if !self.has_worker(queue) {
             return false;
@@ -169,10 +101,26 @@ impl JobRunner {
         Some(backlog)
     }
 
-    fn report_problems(&self, supervisor: &Supervisor) {
+    /// Returns `true` if a queue with this many unfinished jobs is about to refuse more.
+    pub(crate) fn is_near_limit(&self, pending: u64) -> bool {
+        pending >= self.policy.max_backlog - self.policy.max_backlog / 10
+    }
+
+    pub(crate) fn report_problems(&self, failure: Option<&ReadFailure>) {
+        for supervisor in &self.supervisors {
+            self.report_problems_of(supervisor, failure);
+        }
+    }
+
+    fn report_problems_of(&self, supervisor: &Supervisor, failure: Option<&ReadFailure>) {
         let module = supervisor.module();
         let mut dead = Vec::new();
         let mut delays = Vec::new();
+        if let Some(failure) = failure
+            && self.module_of(&failure.queue) == module
+        {
+            delays.push(failure.text.clone());
+        }
         for queue in self.queues_of(module) {
             let Some(backlog) = self.backlog(&queue) else { continue };
             let subject = match cron_name(&queue.name) {
@@ -182,9 +130,16 @@ impl JobRunner {
             if backlog.dead_letters > 0 {
                 dead.push(subject.clone());
             }
-            if backlog.lag_ms > Some(MAX_LAG_MS) || backlog.waiting > self.policy.max_backlog / 2 {
+            let limit = self.policy.max_backlog;
+            let due = backlog.waiting.saturating_sub(queue.stats.lock().counts.scheduled);
+            if backlog.lag_ms > Some(MAX_LAG_MS) || due > limit / 2 {
                 let cause = self.cause_of_delay(&queue, &backlog);
                 delays.push(format!("{subject} are delayed (see `outpost job list`): {cause}"));
+            } else if !queue.is_cron() && self.is_near_limit(backlog.waiting) {
+                let count = backlog.waiting;
+                delays.push(format!(
+                    "{count} {subject} are unfinished, and enqueuing fails at {limit}; raise `delivery.max_backlog`"
+                ));
             }
         }
         let dead_letters = (!dead.is_empty()).then(|| {

@@ -258,7 +258,7 @@ pub(crate) async fn save(runner: &JobRunner, queue: &QueueState, update: JobUpda
     } else if !has_ended {
         runner.announce(&queue.name);
     }
-    runner.count_now.notify_one();
+    runner.record_change(&queue.name);
     // A cron job never finishes, but has had a successful run if it starts over without an error.
     let is_delivered = update.state.is_finished() || (queue.is_cron() && update.history == Attempts::default());
     queue.stats.lock().delivered += u64::from(is_stored && is_delivered);

@@ -1,11 +1,11 @@
 //! Tells the other nodes that jobs have changed in the store, and acts on their notices.
 
-use std::{mem, time::Duration};
+use std::{collections::BTreeMap, mem, time::Duration};
 
 use outpost_store::jobs::row::NewJob;
 use tokio::time::sleep;
 
-use super::JobRunner;
+use super::{JobRunner, queue_state::QueueState};
 
 /// Minimum interval between a node's notices, each of which makes the other nodes query the store.
 const NOTICE_INTERVAL: Duration = Duration::from_millis(10);
@@ -26,6 +26,9 @@ pub(super) struct JobNotice {
     has_cancellations: bool,
     #[prost(message, repeated, tag = "4")]
     revocations: Vec<Revocation>,
+    /// Whether each of these queues has reached `delivery.max_backlog`.
+    #[prost(btree_map = "string, bool", tag = "5")]
+    at_limit: BTreeMap<String, bool>,
 }
 
 /// Says that the store has cancelled or replaced some attempts, for the sake of a node that cannot reach the store.
@@ -68,9 +71,18 @@ impl JobRunner {
 
     /// Tells all nodes that jobs may have been cancelled or deleted.
     pub fn announce_cancellation(&self) {
-        self.sweep_now.notify_one();
+        self.notice_cancellation();
         self.unsent.lock().has_cancellations = true;
         self.on_unsent.notify_one();
+    }
+
+    /// Tells all nodes whether they have to refuse jobs for a queue.
+    pub(crate) fn announce_limit(&self, queue: &QueueState, is_at_limit: bool) {
+        if is_at_limit || queue.is_at_limit() {
+            queue.set_at_limit(is_at_limit);
+            self.unsent.lock().at_limit.insert(queue.name.clone(), is_at_limit);
+            self.on_unsent.notify_one();
+        }
     }
 
     pub(crate) fn announce_revocation(&self, revocation: Revocation) {
@@ -91,7 +103,12 @@ impl JobRunner {
 
     fn wake(&self, queue: &str) {
         self.queue(queue).wake();
-        self.count_now.notify_one();
+        self.record_change(queue);
+    }
+
+    fn notice_cancellation(&self) {
+        self.sweep_now.notify_one();
+        self.record_unknown_change();
     }
 
     /// Broadcasts what has been announced. Never returns.
@@ -108,8 +125,8 @@ impl JobRunner {
     /// Acts on the notices of other nodes. Never returns.
     pub(crate) async fn receive_notices(&self) {
         let mut notices = self.notices.subscribe(NOTICE_KEY).await;
-        // The backlog scan finds whatever was announced before the subscription, or during a gap.
-        self.count_now.notify_one();
+        // A poll finds whatever was announced before the subscription, or during a gap.
+        self.record_unknown_change();
         loop {
             match notices.recv().await {
                 Ok(notice) if notice.node == self.me().as_str() => {}
@@ -120,11 +137,14 @@ impl JobRunner {
                     for revocation in &notice.revocations {
                         self.abort_revoked(revocation);
                     }
+                    for (queue, is_at_limit) in &notice.at_limit {
+                        self.queue(queue).set_at_limit(*is_at_limit);
+                    }
                     if notice.has_cancellations {
-                        self.sweep_now.notify_one();
+                        self.notice_cancellation();
                     }
                 }
-                Err(_gap) => self.count_now.notify_one(),
+                Err(_gap) => self.record_unknown_change(),
             }
         }
     }

@@ -1,13 +1,19 @@
-//! A node's state for one queue, which its worker, its attempts and the backlog scan share.
+//! A node's state for one queue, which its worker, its attempts and the poller share.
 
-use std::sync::OnceLock;
+use std::{sync::OnceLock, time::Duration};
 
-use outpost_proto::id::{ModuleName, Timestamp};
+use outpost_proto::{
+    delivery::JobState,
+    id::{ModuleName, Timestamp},
+};
+use outpost_store::jobs::counts::GroupSummary;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use super::sql_window::SqlWindow;
 
+/// How long a node refuses jobs after it has last heard that their backlog is full. The reporter repeats that at each poll.
+const LIMIT_EXPIRY: Duration = Duration::from_secs(60);
 /// Start of the ID of a cron job, which is also the name of its queue.
 pub(crate) const CRON_PREFIX: &str = "cron:";
 /// Start of the ID of a job that delivers a reply.
@@ -57,10 +63,14 @@ pub(crate) struct QueueStats {
     pub(crate) sql_window: SqlWindow,
     pub(crate) delivered: u64,
     pub(crate) interrupted: u64,
+    /// Whether jobs have changed in the store since they were counted.
+    pub(crate) is_changed: bool,
     pub(crate) counts: QueueCounts,
+    /// When the queue was last known to have reached `delivery.max_backlog`, unless it has shrunk since.
+    at_limit_at: Option<Instant>,
 }
 
-/// The unfinished jobs of a queue in the whole cluster, as of the last backlog scan.
+/// The unfinished jobs of a queue in the whole cluster. Only the queue's reporter counts them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct QueueCounts {
     pub(crate) scheduled: u64,
@@ -76,6 +86,22 @@ pub(crate) struct QueueCounts {
 impl QueueCounts {
     pub(crate) fn pending(&self) -> u64 {
         self.scheduled + self.blocked + self.ready + self.running + self.dead_letters
+    }
+
+    pub(crate) fn add(&mut self, state: JobState, summary: GroupSummary) {
+        match state {
+            JobState::Scheduled => self.scheduled = summary.jobs,
+            JobState::Blocked => self.blocked = summary.jobs,
+            JobState::Ready => self.ready = summary.jobs,
+            JobState::Running => self.running = summary.jobs,
+            _ => self.dead_letters = summary.jobs,
+        }
+        if matches!(state, JobState::Scheduled | JobState::Ready) {
+            self.since = Some(self.since.map_or(summary.since, |since| since.min(summary.since)));
+        }
+        if self.error.is_empty() {
+            self.error = summary.error;
+        }
     }
 }
 
@@ -93,6 +119,15 @@ impl QueueState {
 
     pub(crate) fn is_cron(&self) -> bool {
         cron_name(&self.name).is_some()
+    }
+
+    /// Returns `true` if the queue has as many unfinished jobs as it may.
+    pub(crate) fn is_at_limit(&self) -> bool {
+        self.stats.lock().at_limit_at.is_some_and(|at| at.elapsed() < LIMIT_EXPIRY)
+    }
+
+    pub(crate) fn set_at_limit(&self, is_at_limit: bool) {
+        self.stats.lock().at_limit_at = is_at_limit.then(Instant::now);
     }
 
     /// Makes the worker look for jobs.

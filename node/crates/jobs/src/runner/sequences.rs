@@ -1,15 +1,23 @@
 //! Unblocks the next job of a sequence after this node has added to the sequence, or has finished one of its jobs.
 //!
-//! If the node crashes in between, or the statement fails, the next backlog scan unblocks the job.
+//! If the node crashes in between, the cluster's first node unblocks the job after its next poll.
 
-use std::{collections::BTreeSet, mem};
+use std::{collections::BTreeSet, mem, time::Duration};
 
 use outpost_store::{
     engine::StoreError,
     jobs::sequences::{UNBLOCK_CHUNK, Unblocked},
 };
+use tokio::time::{Instant, sleep};
 
 use super::JobRunner;
+
+/// Delay before retrying a failed statement.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Interval between two passes over all sequences, as a multiple of the time that one takes.
+const RECOVERY_PAUSE: u32 = 100;
+/// The longest such interval.
+const MAX_RECOVERY_INTERVAL: Duration = Duration::from_secs(60);
 
 impl JobRunner {
     /// Notes that the first job of a sequence may be a blocked one now.
@@ -27,8 +35,23 @@ pub(crate) async fn run(runner: &JobRunner) {
         for chunk in sequences.chunks(UNBLOCK_CHUNK) {
             // The node's health probe reports store failures.
             if unblock(runner, chunk).await.is_err() {
-                runner.count_now.notify_one();
+                for sequence in chunk {
+                    runner.announce_sequence(sequence);
+                }
+                sleep(RETRY_DELAY).await;
             }
+        }
+    }
+}
+
+/// Unblocks all sequences whenever a poll has found blocked jobs, while this is the first node. Never returns.
+pub(crate) async fn recover(runner: &JobRunner) {
+    loop {
+        runner.on_blocked_jobs.notified().await;
+        let started_at = Instant::now();
+        // The node's health probe reports store failures, and the next poll finds the jobs again.
+        if runner.is_first_node() && unblock_all(runner).await.is_ok() {
+            sleep(MAX_RECOVERY_INTERVAL.min(started_at.elapsed() * RECOVERY_PAUSE)).await;
         }
     }
 }

@@ -35,7 +35,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long a process that this node has not heard of can hold a claim. It has probably only just joined.
 const UNKNOWN_PROCESS_GRACE: Duration = Duration::from_secs(30);
 
-/// Sweeps after each backlog scan, when a process goes, and when a job is cancelled or expires. Never returns.
+/// Sweeps after each poll, when a process goes, and when a job is cancelled or expires. Never returns.
 pub(crate) async fn run(runner: &Arc<JobRunner>) {
     loop {
         let live = runner.live_processes();

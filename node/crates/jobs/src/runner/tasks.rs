@@ -5,7 +5,7 @@ use std::{future::pending, sync::Arc, time::Duration};
 use futures_util::{FutureExt as _, future::join_all};
 use tokio::{task::JoinSet, time::timeout};
 
-use super::{JobRunner, backlog, housekeeping, method::MethodExecutor, queue_state, sequences, sweeper, worker};
+use super::{JobRunner, housekeeping, method::MethodExecutor, poller, queue_state, sequences, sweeper, worker};
 
 /// How long [`settle`] waits for a step. A cron job's worker doesn't run at all if an operator has stopped it.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,7 +28,8 @@ async fn run_when_needed(runner: &Arc<JobRunner>) {
         runner.receive_notices().boxed(),
         sweeper::run(runner).boxed(),
         sequences::run(runner).boxed(),
-        backlog::run(runner).boxed(),
+        sequences::recover(runner).boxed(),
+        poller::run(runner).boxed(),
         housekeeping::run(runner).boxed(),
     );
 }
@@ -41,8 +42,8 @@ async fn find_leftovers(runner: &JobRunner) {
     let mut states = runner.states.clone();
     loop {
         let members: Vec<_> = states.borrow().incarnations().collect();
-        let counts = runner.store.count_jobs().await.unwrap_or_default();
-        if counts.iter().any(|count| queue_state::cron_name(&count.queue).is_none()) {
+        let groups = runner.store.job_groups().await.unwrap_or_default();
+        if groups.iter().any(|group| queue_state::cron_name(&group.queue).is_none()) {
             return;
         }
         let has_left =
@@ -70,7 +71,9 @@ pub async fn settle(runner: &Arc<JobRunner>) {
         return;
     }
     let _ = timeout(SETTLE_TIMEOUT, sweeper::sweep(runner)).await;
-    let _ = timeout(SETTLE_TIMEOUT, backlog::count(runner)).await;
+    let _ = timeout(SETTLE_TIMEOUT, sequences::unblock_all(runner)).await;
+    runner.record_unknown_change();
+    let _ = timeout(SETTLE_TIMEOUT, poller::poll(runner)).await;
     let queues = runner.queues();
     let local = queues.iter().filter(|queue| runner.has_worker(queue));
     let _ = timeout(SETTLE_TIMEOUT, join_all(local.map(|queue| queue.wake_and_wait()))).await;

@@ -9,7 +9,7 @@ use outpost_proto::{
 
 use super::{
     output::OutputId,
-    row::{JobRow, PendingEnd, job_columns, read_state},
+    row::{JobRow, PendingEnd, job_columns},
 };
 use crate::{
     database::StoreDatabase,
@@ -22,19 +22,6 @@ use crate::{
 const KEYS_PAGE: i64 = 2000;
 /// Maximum number of expired jobs that a sweep returns.
 pub const EXPIRED_PAGE: usize = 100;
-
-/// The number of a queue's jobs that are in one of the unfinished states.
-#[derive(Debug, Clone)]
-pub struct StateCount {
-    pub queue: String,
-    pub state: JobState,
-    pub jobs: u64,
-    pub first_due: Timestamp,
-    /// The earliest time from which one of the jobs counts as overdue.
-    pub since: Timestamp,
-    /// The error of one of the jobs, if any has failed.
-    pub error: String,
-}
 
 /// A running job, without its contents.
 #[derive(Debug)]
@@ -153,25 +140,6 @@ macro_rules! by_state {
 }
 
 impl NodeStore {
-    /// Counts the unfinished jobs. This reads all of them.
-    pub async fn count_jobs(&self) -> Result<Vec<StateCount>, StoreError> {
-        // A job is not overdue while another one holds its key. If that one is in trouble, it is reported itself.
-        const COUNT: &str = include_str!("sql/count.sql");
-        let [rows] = self.transact(SqlTransaction::default().read(COUNT, Vec::new())).await?;
-        let mut counts = Vec::new();
-        for mut row in rows {
-            counts.push(StateCount {
-                queue: row.text()?,
-                state: read_state(&mut row)?,
-                jobs: row.number()?.cast_unsigned(),
-                first_due: row.time()?,
-                since: row.time()?,
-                error: row.text()?,
-            });
-        }
-        Ok(counts)
-    }
-
     /// Returns the ID of a job that the other jobs with its queue and key have to wait for, if there is one.
     pub async fn key_holder(&self, queue: &str, key: &[u8]) -> Result<Option<String>, StoreError> {
         const READ: &str = "SELECT id FROM outpost_jobs WHERE holds_key = 1 AND queue = $1 AND key = $2 LIMIT 1";

@@ -1,0 +1,194 @@
+//! Counts the unfinished jobs of the queues that this node reports.
+//!
+//! **Invariant (INV-36):** a queue is only counted by one node, and only after it has changed. That reads a sample of each
+//! group of jobs. The rest of a larger group is counted separately, and the less often the longer that takes.
+
+use std::{collections::BTreeMap, mem, time::Duration};
+
+use indexmap::IndexMap;
+use outpost_proto::{delivery::JobState, id::Timestamp};
+use outpost_store::{
+    engine::StoreError,
+    jobs::counts::{GroupSummary, JobGroup},
+};
+use tokio::time::Instant;
+
+use super::{
+    JobRunner,
+    queue_state::{QueueCounts, QueueState},
+};
+
+/// Number of a group's jobs that are read after every change.
+const SAMPLE: u64 = 1000;
+/// Interval between full counts of jobs that are due, as a multiple of the time that one takes.
+const URGENT_PAUSE: u32 = 20;
+/// The same for jobs that are only waiting.
+const RELAXED_PAUSE: u32 = 1000;
+/// How long polls can fail before that is reported. An unreachable store is reported as such within this time.
+const FAILURE_GRACE: Duration = Duration::from_secs(10);
+
+/// The reason why a node's report is out of date.
+#[derive(Debug, Clone)]
+pub(crate) struct ReadFailure {
+    /// The affected queue, or an empty string for all of them.
+    pub(crate) queue: String,
+    pub(crate) text: String,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Counter {
+    tallies: BTreeMap<String, Tally>,
+    failing_since: Option<Instant>,
+}
+
+/// What the last count of a queue was based on.
+#[derive(Debug, Default)]
+struct Tally {
+    groups: Vec<JobGroup>,
+    full_counts: IndexMap<JobState, FullCount>,
+}
+
+/// The count of a group that exceeds the sample.
+#[derive(Debug)]
+struct FullCount {
+    result: Result<GroupSummary, StoreError>,
+    ended_at: Instant,
+    cost: Duration,
+    /// Whether the queue has changed since.
+    is_outdated: bool,
+}
+
+impl FullCount {
+    fn needs_refresh(&self, is_urgent: bool, now: Instant) -> bool {
+        let pause = if is_urgent || self.result.is_err() { URGENT_PAUSE } else { RELAXED_PAUSE };
+        (self.is_outdated || self.result.is_err()) && now - self.ended_at >= self.cost * pause
+    }
+}
+
+impl Counter {
+    /// Updates the counts of all queues, and returns the last failure.
+    pub(crate) async fn count(&mut self, runner: &JobRunner, groups: Vec<JobGroup>) -> Option<ReadFailure> {
+        let mut by_queue: BTreeMap<String, Vec<JobGroup>> = BTreeMap::new();
+        for group in groups {
+            by_queue.entry(group.queue.clone()).or_default().push(group);
+        }
+        let mut failure = None;
+        for queue in runner.queues() {
+            if !runner.is_reporter(&queue) {
+                self.tallies.remove(&queue.name);
+                queue.stats.lock().counts = QueueCounts::default();
+                continue;
+            }
+            let groups = by_queue.remove(&queue.name).unwrap_or_default();
+            let tally = self.tallies.entry(queue.name.clone()).or_default();
+            if let Err(error) = tally.update(runner, &queue, groups).await {
+                let text = format!("failed to count the jobs for `{}`: {error}", queue.name.trim_start_matches('/'));
+                failure = Some(ReadFailure { queue: queue.name.clone(), text });
+            }
+            let pending = queue.stats.lock().counts.pending();
+            runner.announce_limit(&queue, pending >= runner.policy.max_backlog);
+        }
+        failure
+    }
+
+    /// Records the result of a poll. Returns its failure if that is neither transient nor explained by an outage.
+    pub(crate) fn lasting_failure(&mut self, runner: &JobRunner, failure: Option<ReadFailure>) -> Option<ReadFailure> {
+        if failure.is_none() || runner.store.condition().borrow().outage.is_some() {
+            self.failing_since = None;
+            return None;
+        }
+        let since = *self.failing_since.get_or_insert_with(Instant::now);
+        if since.elapsed() >= FAILURE_GRACE { failure } else { None }
+    }
+}
+
+impl Tally {
+    async fn update(
+        &mut self,
+        runner: &JobRunner,
+        queue: &QueueState,
+        groups: Vec<JobGroup>,
+    ) -> Result<(), StoreError> {
+        // Other nodes don't announce that they have claimed or finished a job, or have added a blocked one.
+        let is_active = groups.iter().any(|group| !matches!(group.state, JobState::Scheduled | JobState::DeadLetter));
+        let is_announced = mem::take(&mut queue.stats.lock().is_changed);
+        let is_changed = is_announced || is_active || groups != self.groups;
+        self.full_counts.retain(|state, _| groups.iter().any(|group| group.state == *state));
+        for full in self.full_counts.values_mut() {
+            full.is_outdated |= is_changed;
+        }
+        let is_near_limit = runner.is_near_limit(queue.stats.lock().counts.pending());
+        let now = runner.clock.now();
+        let mut needs_count = is_changed;
+        for group in &groups {
+            let is_urgent = is_near_limit || is_due(group, now);
+            needs_count |=
+                self.full_counts.get(&group.state).is_some_and(|it| it.needs_refresh(is_urgent, Instant::now()));
+        }
+        if needs_count {
+            // If the count fails or is dropped, the next one sees a change.
+            self.groups.clear();
+            let mut counts = QueueCounts::default();
+            for group in &groups {
+                counts.add(group.state, self.summarize(runner, group, is_near_limit || is_due(group, now)).await?);
+            }
+            queue.stats.lock().counts = counts;
+            self.groups = groups;
+        }
+        match self.full_counts.values().find_map(|full| full.result.as_ref().err()) {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
+    }
+
+    async fn summarize(
+        &mut self,
+        runner: &JobRunner,
+        group: &JobGroup,
+        is_urgent: bool,
+    ) -> Result<GroupSummary, StoreError> {
+        let mut summary = runner.store.summarize_jobs(group, SAMPLE).await?;
+        if summary.jobs < SAMPLE {
+            self.full_counts.swap_remove(&group.state);
+            return Ok(summary);
+        }
+        let started_at = Instant::now();
+        if self.full_counts.get(&group.state).is_none_or(|full| full.needs_refresh(is_urgent, started_at)) {
+            let result = runner.store.count_jobs(group, runner.policy.max_backlog).await;
+            let full = FullCount { result, ended_at: Instant::now(), cost: started_at.elapsed(), is_outdated: false };
+            self.full_counts.insert(group.state, full);
+        }
+        if let Ok(full) = &self.full_counts[&group.state].result {
+            summary.jobs = summary.jobs.max(full.jobs);
+            summary.since = summary.since.min(full.since);
+        }
+        Ok(summary)
+    }
+}
+
+/// Returns `true` if the jobs of a group are leaving it without an operator's help.
+fn is_due(group: &JobGroup, now: Timestamp) -> bool {
+    group.state != JobState::DeadLetter && group.first_due <= now
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_count_is_only_repeated_after_a_change_or_a_failure_and_a_pause() {
+        let ended_at = Instant::now();
+        let summary = GroupSummary { jobs: 1_000_000, since: Timestamp::MAX, error: String::new() };
+        let mut full = FullCount { result: Ok(summary), ended_at, cost: Duration::from_secs(1), is_outdated: false };
+        let refreshes = |full: &FullCount, is_urgent| {
+            [19, 20, 999, 1000].map(|seconds| full.needs_refresh(is_urgent, ended_at + Duration::from_secs(seconds)))
+        };
+        assert_eq!(refreshes(&full, true), [false; 4]);
+        full.is_outdated = true;
+        assert_eq!(refreshes(&full, true), [false, true, true, true]);
+        assert_eq!(refreshes(&full, false), [false, false, false, true]);
+        full.is_outdated = false;
+        full.result = Err(StoreError::Stale);
+        assert_eq!(refreshes(&full, false), [false, true, true, true]);
+    }
+}
