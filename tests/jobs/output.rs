@@ -1,6 +1,9 @@
 //! INV-32 and INV-34: long jobs run once, stream their output, and can be cancelled.
 
-use std::sync::{Arc, atomic::Ordering::SeqCst};
+use std::{
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
 
 use futures_util::StreamExt as _;
 use outpost::{JobId, Streaming};
@@ -13,7 +16,7 @@ use outpost_tests::{
     on_both_engines,
     postgres::Postgres,
 };
-use tokio::task::JoinSet;
+use tokio::{task::JoinSet, time::sleep};
 use tonic::Code;
 
 on_both_engines!(
@@ -207,6 +210,32 @@ async fn jobs_run_once_through_a_move_a_join_and_a_stop() {
     chat.cluster.wait_idle().await;
     assert_eq!(sessions.get("7").await.unwrap().outcomes.len(), 1);
     assert_eq!(chat.stats.calls.load(SeqCst), 8);
+}
+
+#[tokio::test]
+async fn followers_of_a_job_share_their_reads_on_postgres() {
+    const FOLLOWERS: usize = 300;
+    /// Long enough for every follower to poll.
+    const WINDOW: Duration = Duration::from_secs(3);
+    let server = Postgres::with("fsync = off\nlog_statement = all").await;
+    let count_reads =
+        async || server.sql("SELECT pg_read_file('../log')").await[0].matches("outpost_collection_rows").count();
+    let chat = Chat::launch(nodes(1).set("store.url", &server.url())).await;
+    let job = chat.front().start(Prompt { interval_ms: 60_000, ..ENDLESS }).await.unwrap();
+    chat.wait_for_running(1).await;
+    let mut readers = JoinSet::new();
+    let mut streams = Vec::new();
+    for _ in 0..FOLLOWERS {
+        streams.push(chat.follow(&job, 0).await);
+    }
+    let before = count_reads().await;
+    readers.extend(streams.into_iter().map(|tokens| read_all(tokens, 0)));
+    sleep(WINDOW).await;
+    chat.front().cancel(job).await.unwrap();
+    let ends = within("the followers to end", readers.join_all()).await;
+    assert!(ends.iter().all(|(_, code)| *code == Code::Cancelled), "{ends:?}");
+    let reads = count_reads().await - before;
+    assert!((1..FOLLOWERS / 5).contains(&reads), "{reads} reads");
 }
 
 #[tokio::test]

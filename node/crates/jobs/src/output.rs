@@ -1,6 +1,7 @@
 //! The [`JobOutput`] factory parameter, through which jobs stream their output to any node.
 
 mod follower;
+pub(crate) mod shared_read;
 pub(crate) mod writer;
 
 use std::{marker::PhantomData, sync::Arc};

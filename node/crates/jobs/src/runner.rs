@@ -39,7 +39,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     delivery::engine::DeliveryPolicy,
-    output::writer::{AttemptOutput, OutputNotice},
+    output::{
+        shared_read::SharedReads,
+        writer::{AttemptOutput, OutputNotice},
+    },
     queue_options::QueueOptions,
     routes::MethodRoutes,
 };
@@ -95,6 +98,7 @@ pub struct JobRunner {
     pub(crate) claims: Mutex<LocalClaims>,
     notices: Broadcast<JobNotice>,
     pub(crate) output_notices: Broadcast<OutputNotice>,
+    pub(crate) output_reads: SharedReads,
     pub(crate) catch_up_turns: Semaphore,
     unsent: Mutex<JobNotice>,
     on_unsent: Notify,
@@ -157,6 +161,7 @@ impl JobRunner {
             claims: Mutex::default(),
             notices: Broadcast::of(&parts.topics),
             output_notices: Broadcast::of(&parts.topics),
+            output_reads: SharedReads::default(),
             catch_up_turns: Semaphore::new(CATCH_UP_TURNS),
             unsent: Mutex::default(),
             on_unsent: Notify::new(),

@@ -7,18 +7,17 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures_util::future::OptionFuture;
 use outpost_module::Subscription;
 use outpost_proto::delivery::JobState;
-use outpost_store::{
-    engine::StoreError,
-    jobs::output::{MAX_PAGE, OutputId, StoredChunk},
-};
-use tokio::time::{sleep, timeout};
+use outpost_store::jobs::output::{MAX_PAGE, OutputId, StoredChunk};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
-use super::writer::{OutputNotice, RETRY_DELAY};
-use crate::runner::{JobRunner, queue_state::is_reserved_id};
+use super::{
+    shared_read::{OutputPage, PageRequest, SharedRead},
+    writer::{OutputNotice, RETRY_DELAY},
+};
+use crate::runner::JobRunner;
 
 /// Interval at which a follower reads the store while that has chunks whose notices didn't arrive.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -27,8 +26,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(16);
 /// Number of chunks that a follower reads unless it is known to be further behind.
 const FIRST_PAGE: usize = 8;
-/// Size after which a follower keeps no more chunks of a page, since its consumer may never take them.
-const MAX_BUFFER_BYTES: usize = 32 << 10;
 
 pub(crate) struct OutputFollower {
     runner: Arc<JobRunner>,
@@ -47,6 +44,8 @@ pub(crate) struct OutputFollower {
     /// Number of chunks to read next, if the last read has not reached the end.
     next_page: Option<usize>,
     poll_interval: Duration,
+    /// Keeps the last read available to the followers whose polls are due later.
+    last_read: Option<Arc<SharedRead>>,
     /// How the stream ends after `chunks`, once that is known.
     end: Option<Result<(), Status>>,
 }
@@ -64,6 +63,7 @@ impl OutputFollower {
             is_behind: true,
             next_page: None,
             poll_interval: POLL_INTERVAL,
+            last_read: None,
             end: None,
         }
     }
@@ -83,14 +83,15 @@ impl OutputFollower {
                 continue;
             };
             if self.is_behind {
-                Box::pin(self.catch_up()).await;
+                Box::pin(self.catch_up(Instant::now())).await;
                 continue;
             }
+            let quiet_since = Instant::now();
             match timeout(self.poll_interval, notices.recv()).await {
                 Ok(Ok(notice)) => self.apply(&notice),
                 Ok(Err(_gap)) => self.is_behind = true,
                 Err(_) => {
-                    Box::pin(self.catch_up()).await;
+                    Box::pin(self.catch_up(quiet_since)).await;
                     let has_missed_notices = !self.chunks.is_empty();
                     let slower = MAX_POLL_INTERVAL.min(self.poll_interval * 2);
                     self.poll_interval = if has_missed_notices { MIN_POLL_INTERVAL } else { slower };
@@ -120,67 +121,61 @@ impl OutputFollower {
         self.chunks.push_back((position, Bytes::copy_from_slice(json)));
     }
 
-    async fn catch_up(&mut self) {
-        // The node's health probe reports store failures.
-        while self.read().await.is_err() {
+    /// Takes the next page from a read that has started after `since`.
+    async fn catch_up(&mut self, mut since: Instant) {
+        let request = PageRequest {
+            job: self.job.clone(),
+            position: self.position,
+            limit: self.next_page.unwrap_or(FIRST_PAGE),
+            is_catching_up: self.next_page.is_some(),
+        };
+        loop {
+            let read = SharedRead::join(&self.runner, request.clone(), since);
+            if let Ok(page) = read.page().await {
+                self.last_read = Some(read);
+                return self.receive_page(page);
+            }
+            // The node's health probe reports store failures.
+            since = Instant::now();
             sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Reads the job and then the next page of its output, which is complete if the job had ended by then.
-    async fn read(&mut self) -> Result<(), StoreError> {
-        let runner = Arc::clone(&self.runner);
-        // Followers that are far behind take turns, so that they don't hold up the node's other reads.
-        let _turn = OptionFuture::from(self.next_page.map(|_| runner.catch_up_turns.acquire())).await;
-        let store = &runner.store;
+    /// Takes the chunks of a page, which are the last ones if it is complete and the job had ended by then.
+    fn receive_page(&mut self, page: Option<OutputPage>) {
         let job = &self.job;
-        let not_found = || Some(Err(Status::not_found(format!("job {job:?} not found"))));
-        let row = if is_reserved_id(job) { None } else { store.job(job).await? };
-        let Some(row) = row else {
-            self.end = not_found();
-            return Ok(());
+        // If the output has changed, the job has been deleted, and another one has its ID.
+        let Some(page) = page.filter(|page| self.known.is_none_or(|(known, _)| known == page.output)) else {
+            self.end = Some(Err(Status::not_found(format!("job {job:?} not found"))));
+            return;
         };
-        let output = OutputId::new(row.job.created_at, row.job.nonce);
-        // The job has been deleted, and another one has its ID.
-        if self.known.is_some_and(|(known, _)| known != output) {
-            self.end = not_found();
-            return Ok(());
+        if self.position > 0
+            && let Err(status) = self.check_position(page.seen.as_ref())
+        {
+            self.end = Some(Err(status));
+            return;
         }
-        let (mut page, mut is_truncated) =
-            store.read_output(output, self.position, self.next_page.unwrap_or(FIRST_PAGE)).await?;
-        if self.position > 0 {
-            if let Err(status) = self.check_position(page.first()) {
-                self.end = Some(Err(status));
-                return Ok(());
-            }
-            page.remove(0);
-        }
-        let kept = count_to_keep(&page);
-        is_truncated |= kept < page.len();
-        page.truncate(kept);
         // The next page also has the last chunk of this one.
-        self.next_page = is_truncated.then_some(MAX_PAGE.min(2 * kept + 1).max(2));
-        self.known = Some((output, row.claim));
-        self.is_behind = is_truncated;
-        if !is_truncated {
+        self.next_page = page.is_truncated.then_some(MAX_PAGE.min(2 * page.chunks.len() + 1).max(2));
+        self.known = Some((page.output, page.claim));
+        self.is_behind = page.is_truncated;
+        if !page.is_truncated {
             // The job's own error is left out, since followers often pass theirs on to a browser.
-            self.end = match row.state {
+            self.end = match page.state {
                 JobState::Succeeded => Some(Ok(())),
                 JobState::Cancelled => Some(Err(Status::cancelled(format!("job {job:?} was cancelled")))),
                 JobState::Failed | JobState::DeadLetter => Some(Err(Status::aborted(format!("job {job:?} failed")))),
                 _ => None,
             };
         }
-        for chunk in page {
+        for chunk in page.chunks {
             self.receive(chunk.position, &chunk.json);
         }
-        Ok(())
     }
 
-    /// Checks that `first`, the first stored chunk from our position on, is the one that the consumer has seen last.
-    fn check_position(&self, first: Option<&StoredChunk>) -> Result<(), Status> {
+    /// Checks that the chunk that is stored at our position is the one that the consumer has seen last.
+    fn check_position(&self, stored: Option<&StoredChunk>) -> Result<(), Status> {
         let job = &self.job;
-        let stored = first.filter(|chunk| chunk.position == self.position);
         match (stored, self.last) {
             (None, None) => Err(past_the_end(job, self.position)),
             (Some(_), None) => Ok(()),
@@ -195,16 +190,4 @@ pub(crate) fn past_the_end(job: &str, position: u64) -> Status {
     Status::out_of_range(format!(
         "position {position} is past the end of the output of job {job:?}; start again from the beginning"
     ))
-}
-
-/// Returns the number of a page's chunks that fit into a follower's buffer. The first one always does.
-fn count_to_keep(page: &[StoredChunk]) -> usize {
-    let mut bytes = 0;
-    for (index, chunk) in page.iter().enumerate() {
-        bytes += chunk.json.len();
-        if bytes > MAX_BUFFER_BYTES {
-            return index.max(1);
-        }
-    }
-    page.len()
 }
