@@ -10,14 +10,16 @@ use axum::{
 use futures_util::future::join_all;
 use http::Request;
 use outpost::{BoxError, Code, Cron, Db, Handle as _, Module, Status, sql::IdempotencyKey, web};
+use outpost_proto::admin::v1::RunJobRequest;
 use outpost_testkit::{until, within};
 use outpost_tests::{
+    admin::wait_for_method,
     cluster::nodes,
-    orders::{self, EffectsCall, RelayHandle},
+    orders::{self, EffectsCall, RelayHandle, Senders},
     postgres::Postgres,
 };
 
-use crate::fixture::{Shop, session, wait_for_blocked, wait_for_rows};
+use crate::fixture::{Shop, probe, session, taken, wait_for_blocked, wait_for_rows};
 
 #[tokio::test]
 async fn attempt_rolls_back_if_another_one_has_committed_in_the_meantime() {
@@ -98,11 +100,57 @@ async fn job_does_not_wait_for_the_backlog_of_another_method() {
         shop.senders.jobs.enqueue(EffectsCall::held(1)).await.unwrap();
     }
     shop.senders.jobs.enqueue(EffectsCall::record("job".to_owned(), 1)).await.unwrap();
-    let running = "SELECT queue, count(*) FROM outpost_jobs WHERE state = 'running' GROUP BY 1 ORDER BY 1";
-    wait_for_rows(&shop.database, running, &["/Effects/held|1", "/Effects/record|1"]).await;
+    wait_for_method(&shop.cluster, "effects", "/Effects/record", |it| it.error.contains("`Effects/held` holds 1"))
+        .await;
+    assert_eq!(shop.database.sql("SELECT queue FROM outpost_jobs WHERE claim <> 0").await, ["/Effects/held"]);
     drop(lock);
     let effects = shop.effects().await;
     assert!(effects[..20].contains(&"job|1".to_owned()), "{effects:?}");
+}
+
+#[tokio::test]
+async fn method_whose_jobs_are_stuck_leaves_connections_for_other_methods_and_cron_jobs() {
+    async fn nightly(db: Db) -> Result<(), BoxError> {
+        db.cron("nightly", Cron::new("@daily", "UTC")?, async |tx| Ok(orders::record(tx, "cron", 0).await?));
+        Ok(())
+    }
+    let database = Postgres::database().await;
+    let (module, senders) = probe::<Senders>("probe");
+    let program = move || orders::app().add(module()).add(Module::worker("nightly", nightly));
+    let cluster = nodes(1).set("store.url", &database.url()).start(program).await;
+    let jobs = taken(senders).await.jobs;
+    cluster.wait_idle().await;
+    let _lock = session(&database, "SELECT pg_advisory_lock(1)").await;
+    for _ in 0..10 {
+        jobs.enqueue(EffectsCall::held(1)).await.unwrap();
+    }
+    wait_for_blocked(&database, 5).await;
+
+    for id in 0..20 {
+        jobs.enqueue(EffectsCall::record("job".to_owned(), id)).await.unwrap();
+    }
+    let run = RunJobRequest { module: "nightly".to_owned(), name: "nightly".to_owned(), author: "tester".to_owned() };
+    cluster.any_admin().run_job(run).await.unwrap();
+    wait_for_rows(&database, "SELECT kind, count(*) FROM effects GROUP BY 1 ORDER BY 1", &["cron|1", "job|20"]).await;
+    let held =
+        wait_for_method(&cluster, "effects", "/Effects/held", |it| it.error.contains("`Effects/held` holds")).await;
+    assert_eq!((held.pending, held.running), (10, 5));
+}
+
+#[tokio::test]
+async fn job_that_was_claimed_ahead_is_released_if_it_gets_no_connection() {
+    let shop = Shop::start(nodes(1)).await;
+    let lock = session(&shop.database, "SELECT pg_advisory_lock(1)").await;
+    let mut tx = shop.senders.db.begin().await.unwrap();
+    for id in [2; 50].into_iter().chain([1; 50]) {
+        shop.senders.jobs.enqueue_in(&mut tx, EffectsCall::held(id)).unwrap();
+    }
+    tx.commit().await.unwrap();
+    wait_for_blocked(&shop.database, 5).await;
+    let states = "SELECT state, count(*), max(error) FROM outpost_jobs GROUP BY 1 ORDER BY 1";
+    wait_for_rows(&shop.database, states, &["ready|45|", "running|5|", "succeeded|50|"]).await;
+    drop(lock);
+    assert_eq!(shop.effects().await.len(), 100);
 }
 
 #[tokio::test]

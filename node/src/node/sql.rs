@@ -71,12 +71,6 @@ impl App {
         sources
     }
 
-    /// Returns the number of jobs that can have a `Tx` at the same time.
-    pub(super) fn delivery_connections(&self, settings: &Settings) -> u32 {
-        let own_size = self.sql.pool.as_ref().map(|pool| pool.options().get_max_connections());
-        outpost_sqlx::delivery_connections(own_size.unwrap_or(settings.sql.max_connections))
-    }
-
     pub(super) fn sql_program(&self) -> SqlProgram<'_> {
         let modules = self.modules.iter().filter(|module| module.uses_db()).map(|module| SqlModule {
             name: &module.name,

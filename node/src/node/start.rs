@@ -342,6 +342,7 @@ impl<'a> Startup<'a> {
         for (name, runnable) in runnables {
             if program.modules.iter().any(|module| module.name == name.as_str()) {
                 runnable.shared.insert(Arc::new(database.db_of(name.as_str())));
+                runnable.shared.insert(database.permits_of(name.as_str()));
                 supervisors.push(Arc::clone(&runnable.supervisor));
             }
         }
@@ -428,10 +429,7 @@ impl<'a> Startup<'a> {
             store: Arc::clone(&self.storage.job_store),
             has_store: self.storage.store.is_some(),
             uses_jobs: self.app.modules.iter().any(Module::uses_jobs),
-            #[cfg(feature = "sqlx")]
-            sql_connections: self.app.delivery_connections(self.settings),
-            #[cfg(not(feature = "sqlx"))]
-            sql_connections: 0,
+            permits: runnables.iter().filter_map(|(name, module)| Some((name.clone(), module.shared.get()?))).collect(),
             routes: Arc::clone(&modules.methods),
             policy: Arc::new(DeliveryPolicy::new(self.settings, modules.deliveries.clone())),
             clock: cluster.log.clock().clone(),

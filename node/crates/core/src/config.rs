@@ -498,7 +498,7 @@ impl Default for StoreSettings {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SqlSettings {
-    /// Size of each node's connection pool. The transactions of jobs and events use at most half of it.
+    /// Size of each node's connection pool. The transactions of jobs and events use at most three quarters of it.
     pub max_connections: u32,
     /// One migration to apply although it breaks a query of the running release, as `VERSION` or `SCHEMA/VERSION`.
     pub allow_breaking_migration: String,

@@ -30,6 +30,7 @@ use crate::{
     delivery::{
         engine::{AttemptHost, DeliveryEngine, DeliveryError, DeliveryOverrides, MOVING_MESSAGE, failure},
         outcome::Outcome,
+        permits::TxPermits,
         retries,
         saved_call::CallResult,
     },
@@ -54,12 +55,20 @@ pub struct JobScheduler;
 
 impl CronScheduler for JobScheduler {
     fn schedule(&self, context: &Context, name: &'static str, cron: Cron, job: CronJob, work: CronFunction) {
-        schedule(context, name, cron, job, Box::new(move |_| work().map_ok(|()| delivered()).boxed()));
+        schedule(context, name, cron, job, None, Box::new(move |_| work().map_ok(|()| delivered()).boxed()));
     }
 }
 
-/// Runs a cron job while its module is serving. `work` may end the job in its own transaction.
-pub fn schedule(context: &Context, name: &'static str, cron: Cron, settings: CronJob, work: CronWork) {
+/// Runs a cron job while its module is serving. `work` may end the job in its own transaction, which then
+/// needs one of `permits`.
+pub fn schedule(
+    context: &Context,
+    name: &'static str,
+    cron: Cron,
+    settings: CronJob,
+    permits: Option<Arc<TxPermits>>,
+    work: CronWork,
+) {
     // Only the shard that owns hash 0 runs the job.
     if context.range().first() != 0 {
         return;
@@ -71,7 +80,7 @@ pub fn schedule(context: &Context, name: &'static str, cron: Cron, settings: Cro
     queue.wake();
     context.tasks.supervisor().set_task_times(name, RunTimes { is_job: true, ..RunTimes::default() });
     let engine = DeliveryEngine::of(context);
-    let executor = Arc::new(CronExecutor { engine, runner, queue, name, cron, settings, work });
+    let executor = Arc::new(CronExecutor { engine, runner, queue, name, cron, settings, permits, work });
     context.supervise_fenced(name, RestartPolicy::Always, move || Arc::clone(&executor).serve().map(Ok));
 }
 
@@ -82,6 +91,7 @@ struct CronExecutor {
     name: &'static str,
     cron: Cron,
     settings: CronJob,
+    permits: Option<Arc<TxPermits>>,
     work: CronWork,
 }
 
@@ -207,6 +217,10 @@ impl AttemptHost for CronExecutor {
 impl JobExecutor for CronExecutor {
     fn may_claim(&self, _: &QueueState) -> bool {
         self.serves() && self.engine.context.tasks.gate().lease().valid_term().is_some()
+    }
+
+    fn permits(&self) -> Option<&Arc<TxPermits>> {
+        self.permits.as_ref()
     }
 
     fn spawn(&self, attempt: BoxFuture<'static, ()>) {

@@ -14,6 +14,7 @@
 
 pub mod engine;
 pub mod outcome;
+pub mod permits;
 pub mod retries;
 pub mod running;
 pub mod saved_call;

@@ -68,8 +68,9 @@ impl JobRunner {
         if let Some(holder) = self.store.key_holder(&job.queue, &job.key).await? {
             return Ok(Some(format!("waiting for job {holder:?}, which has the same key")));
         }
+        let cause = self.obstacle(&job.queue).or_else(|| self.queue(&job.queue).connection_shortage());
         let is_limited = self.routes.is_limited(&job.queue);
-        Ok(self.obstacle(&job.queue).or_else(|| is_limited.then(|| "waiting for the limits of its queue".to_owned())))
+        Ok(cause.or_else(|| is_limited.then(|| "waiting for the limits of its queue".to_owned())))
     }
 
     /// Returns the ID of a module's cron job, or else the names of those that it has.

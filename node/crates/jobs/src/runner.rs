@@ -38,7 +38,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    delivery::engine::DeliveryPolicy,
+    delivery::{engine::DeliveryPolicy, permits::TxPermits},
     output::{
         shared_read::SharedReads,
         writer::{AttemptOutput, OutputNotice},
@@ -62,8 +62,8 @@ pub struct RunnerParts {
     pub has_store: bool,
     /// Whether the program declares anything that has to do with jobs. It can still register cron jobs if it doesn't.
     pub uses_jobs: bool,
-    /// Number of jobs that can have a `Tx` at the same time.
-    pub sql_connections: u32,
+    /// The permits of each module that has a `Db`.
+    pub permits: BTreeMap<ModuleName, Arc<TxPermits>>,
     pub routes: Arc<MethodRoutes>,
     pub policy: Arc<DeliveryPolicy>,
     pub clock: ClusterClock,
@@ -80,7 +80,7 @@ pub struct JobRunner {
     pub(crate) has_store: bool,
     /// Whether the program can have jobs other than cron jobs.
     pub has_method_jobs: bool,
-    pub(crate) sql_connections: u32,
+    permits: BTreeMap<ModuleName, Arc<TxPermits>>,
     pub routes: Arc<MethodRoutes>,
     pub policy: Arc<DeliveryPolicy>,
     pub clock: ClusterClock,
@@ -145,7 +145,7 @@ impl JobRunner {
             store: parts.store,
             has_store: parts.has_store,
             has_method_jobs: parts.uses_jobs,
-            sql_connections: parts.sql_connections,
+            permits: parts.permits,
             routes: parts.routes,
             policy: parts.policy,
             clock: parts.clock,

@@ -3,8 +3,9 @@
 //! Otherwise, an attempt that has timed out would keep its connection and its locks, and each retry would take another
 //! connection.
 
-use std::{pin::pin, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
+use outpost_jobs::delivery::permits::TxPermit;
 use outpost_migrate::text::run;
 use sqlx::{Connection as _, PgConnection};
 use tokio::time::timeout;
@@ -13,7 +14,6 @@ use crate::{
     Tx,
     cancellation::check_copy,
     commit::LastStatement,
-    permits::DeliveryPermit,
     session_tag::{SessionTag, Signal},
     tx::ROLLBACK_TIMEOUT,
 };
@@ -22,10 +22,10 @@ use crate::{
 const GRACE_PERIOD: Duration = Duration::from_millis(250);
 
 /// A transaction that keeps its permit until the server has rolled it back.
-pub(crate) struct AttemptTx(Option<(Tx, SessionTag, DeliveryPermit)>);
+pub(crate) struct AttemptTx(Option<(Tx, SessionTag, Arc<TxPermit>)>);
 
 impl AttemptTx {
-    pub(crate) fn new(tx: Tx, tag: SessionTag, permit: DeliveryPermit) -> Self {
+    pub(crate) fn new(tx: Tx, tag: SessionTag, permit: Arc<TxPermit>) -> Self {
         Self(Some((tx, tag, permit)))
     }
 

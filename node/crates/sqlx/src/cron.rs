@@ -1,6 +1,6 @@
 //! Cron jobs that run in a transaction.
 
-use std::pin::pin;
+use std::{pin::pin, sync::Arc};
 
 use futures_util::FutureExt as _;
 use outpost_core::BoxError;
@@ -68,7 +68,7 @@ impl Db {
             .boxed()
         };
         let job = context.declare_cron_job(name);
-        outpost_jobs::cron::schedule(context, name, cron, job.clone(), Box::new(run));
+        outpost_jobs::cron::schedule(context, name, cron, job.clone(), Some(Arc::clone(self.permits())), Box::new(run));
         job
     }
 }

@@ -7,6 +7,7 @@ use std::{
 };
 
 use outpost_core::config::{SchemaName, Settings};
+use outpost_jobs::delivery::permits::TxPermits;
 use outpost_migrate::{
     MigrationEvent, MigrationRun, MigrationSet, find_broken,
     releases::{self, CheckedQuery, ReleaseProcess},
@@ -208,6 +209,11 @@ impl NodeDatabase {
 
     pub fn db_of(&self, module: &str) -> Db {
         self.isolated.get(module).map_or(&self.db, |(_, db)| db).clone()
+    }
+
+    /// Returns the permits that a module's deliveries need for a `Tx`.
+    pub fn permits_of(&self, module: &str) -> Arc<TxPermits> {
+        Arc::clone(self.db_of(module).permits())
     }
 
     /// Follows the primary, and reports the problems of each module's pool to its supervisor. Never returns.

@@ -6,6 +6,7 @@ use async_stream::try_stream;
 use futures_util::{future::BoxFuture, stream::BoxStream};
 use outpost_call::context::deadline;
 use outpost_core::{config::SchemaName, debug_fields};
+use outpost_jobs::delivery::permits::TxPermits;
 use outpost_module::{Context, FactoryInputs, NodeFactoryInputs, Parameter, Requirements};
 use sqlx::{
     AssertSqlSafe, Describe, Either, Execute, Executor, PgPool, Postgres, SqlSafeStr, SqlStr,
@@ -51,6 +52,7 @@ pub struct Db(Arc<ModuleDb>);
 #[derive(Clone)]
 struct ModuleDb {
     pools: Arc<PoolChain>,
+    permits: Arc<TxPermits>,
     environment: Arc<TxEnvironment>,
     /// The instance whose factory has taken this value, if any.
     context: Option<Context>,
@@ -60,7 +62,8 @@ debug_fields!(Db {});
 
 impl Db {
     pub(crate) fn new(pool: PgPool, environment: Arc<TxEnvironment>) -> Self {
-        Self(Arc::new(ModuleDb { pools: Arc::new(PoolChain::new(pool)), environment, context: None }))
+        let permits = TxPermits::new(pool.options().get_max_connections());
+        Self(Arc::new(ModuleDb { pools: Arc::new(PoolChain::new(pool)), permits, environment, context: None }))
     }
 
     pub(crate) fn with_pool(&self, pool: PgPool) -> Self {
@@ -115,9 +118,14 @@ impl Db {
         &self.0.pools
     }
 
+    pub(crate) fn permits(&self) -> &Arc<TxPermits> {
+        &self.0.permits
+    }
+
     /// Continues with `pool`, and fails the commits that are waiting for the current connections.
     pub(crate) fn replace_pool(&self, pool: PgPool) {
         self.0.pools.replace(pool);
+        self.0.permits.reset();
         self.0.environment.replacements.send_replace(());
     }
 

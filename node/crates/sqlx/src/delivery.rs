@@ -32,15 +32,17 @@ pub(crate) struct DeliveryTx {
 }
 
 impl DeliveryTx {
-    /// Waits for a permit, and then for a connection. An error doesn't count as a failed attempt.
+    /// Waits for a permit, unless the attempt already has one, and then for a connection. An error doesn't count as a
+    /// failed attempt.
     ///
     /// Each gets a quarter of the attempt's time. Under overload, a permit goes to the attempt that has waited the longest,
     /// so with a shared limit, nearly every attempt would time out during its `BEGIN`.
     pub(crate) async fn begin(db: &Db, delivery: DeliveryId) -> Result<Self, CallError> {
         let limit = deadline::remaining().map_or(DEFAULT_WAIT, |remaining| remaining / 4);
-        let Ok(Ok(permit)) = timeout(limit, db.pools().delivery_permits().acquire(&delivery.method)).await else {
-            return Err(CallError::NoTransaction("other jobs are using their half of `sql.max_connections`"));
-        };
+        let permit = db.permits().of_attempt(&delivery);
+        if timeout(limit, permit.granted()).await.is_err() {
+            return Err(CallError::NoTransaction("other jobs are using their share of `sql.max_connections`"));
+        }
         let tag = SessionTag::new(db.pool().connect_options());
         let mut statement = format!("BEGIN; SET LOCAL application_name = {}", tag.literal());
         // If this node freezes, its row locks must not hold up the next attempt.

@@ -26,7 +26,6 @@ use crate::{
     cancellation::{is_finished, is_session_finished, is_watched, watch_client, watched},
     error::DatabaseError,
     loans::{self, Loans},
-    permits::DeliveryPermits,
     terminator::{Backend, Terminator, When},
 };
 
@@ -45,13 +44,12 @@ const MAX_LIFETIME: Duration = Duration::from_secs(30 * 60);
 #[derive(Debug)]
 pub(crate) struct PoolChain {
     pool: PgPool,
-    permits: DeliveryPermits,
     next: OnceLock<Box<Self>>,
 }
 
 impl PoolChain {
     pub(crate) fn new(pool: PgPool) -> Self {
-        Self { permits: DeliveryPermits::new(pool.options().get_max_connections()), pool, next: OnceLock::new() }
+        Self { pool, next: OnceLock::new() }
     }
 
     fn last(&self) -> &Self {
@@ -62,10 +60,6 @@ impl PoolChain {
         &self.last().pool
     }
 
-    pub(crate) fn delivery_permits(&self) -> &DeliveryPermits {
-        &self.last().permits
-    }
-
     /// Sets the options of all pools, since the application may have kept a clone of any.
     pub(crate) fn set_connect_options(&self, options: PgConnectOptions) {
         if let Some(next) = self.next.get() {
@@ -74,11 +68,10 @@ impl PoolChain {
         self.pool.set_connect_options(options);
     }
 
-    /// Continues with `pool`, and with new permits for deliveries.
+    /// Continues with `pool`.
     pub(crate) fn replace(&self, pool: PgPool) {
         let former = self.last();
         former.next.get_or_init(|| Box::new(Self::new(pool)));
-        former.permits.close();
         // These would stay open until their idle timeout, and may never respond again.
         for _ in 0..former.pool.num_idle() {
             drop(former.pool.try_acquire().map(PoolConnection::detach));

@@ -10,7 +10,10 @@ use std::{
 use futures_util::future::{BoxFuture, OptionFuture};
 use outpost_call::context::{chain::AfterCommit, open_transactions::OpenTransaction};
 use outpost_core::{config::SchemaName, debug_fields};
-use outpost_jobs::messages::{DbTransaction, Messages, Ordered};
+use outpost_jobs::{
+    delivery::permits::TxPermit,
+    messages::{DbTransaction, Messages, Ordered},
+};
 use outpost_migrate::text::server_error;
 use outpost_module::CommitHooks;
 use outpost_postgres::PrimaryFollower;
@@ -27,7 +30,6 @@ use crate::{
     batches::Batches,
     commit::{Commit, LastStatement},
     loans::Voucher,
-    permits::DeliveryPermit,
 };
 
 /// How long a commit can continue after its caller has gone.
@@ -190,7 +192,7 @@ impl Tx {
     pub(crate) async fn commit_after(
         self,
         last: Option<LastStatement>,
-        permit: Option<DeliveryPermit>,
+        permit: Option<Arc<TxPermit>>,
     ) -> Result<(), sqlx::Error> {
         let Self { mut transaction, mut messages, batches, environment, open, voucher } = self;
         drop(open);

@@ -51,7 +51,7 @@ impl JobRunner {
     fn backlog(&self, queue: &QueueState) -> Option<Backlog> {
         let stats = queue.stats.lock().clone();
         let is_reporter = self.is_reporter(queue);
-        let is_behind = self.has_worker(queue) && queue.is_behind();
+        let is_behind = self.has_worker(queue) && (queue.is_behind() || stats.waiting_for.is_some());
         let next = if self.has_worker(queue) { queue.progress.borrow().1 } else { None };
         if !is_reporter
             && !is_behind
@@ -65,7 +65,14 @@ impl JobRunner {
         let is_active = is_behind || stats.claimed > 0 || counts.running > 0;
         let is_limited = self.routes.is_limited(&queue.name) && !self.states.borrow().is_paused(&queue.name);
         let lag_ms = counts.since.filter(|since| *since <= now).map(|since| now.millis_since(since));
-        let stranded = if lag_ms.is_some() { self.missing_method(&queue.name) } else { None };
+        let mut error = counts.error.clone();
+        if lag_ms.is_some() {
+            if let Some(missing) = self.missing_method(&queue.name) {
+                error = missing;
+            } else if let Some(shortage) = queue.connection_shortage() {
+                error = with_last_error(shortage, &error);
+            }
+        }
         let calls = MethodBacklog {
             method: queue.name.clone(),
             pending: counts.pending(),
@@ -75,7 +82,7 @@ impl JobRunner {
             delivered: stats.delivered,
             interrupted: stats.interrupted,
             lag_ms,
-            error: stranded.unwrap_or(counts.error),
+            error,
         };
         let mut backlog = Backlog {
             kind: DeliveryKind::Job.as_str().to_owned(),
@@ -180,10 +187,13 @@ impl JobRunner {
         if self.policy.is_running_crash_suspect() {
             return CRASH_SUSPECTS_MESSAGE.to_owned();
         }
-        if backlog.methods.iter().any(|calls| calls.throttled > 0) {
-            let cause = format!("`{method}` has reached its concurrency or rate limit");
-            return if backlog.error.is_empty() { cause } else { format!("{cause} (last error: {})", backlog.error) };
+        if queue.connection_shortage().is_none() && backlog.methods.iter().any(|calls| calls.throttled > 0) {
+            return with_last_error(format!("`{method}` has reached its concurrency or rate limit"), &backlog.error);
         }
         if backlog.error.is_empty() { "the receiver is not keeping up".to_owned() } else { backlog.error.clone() }
     }
+}
+
+fn with_last_error(cause: String, error: &str) -> String {
+    if error.is_empty() { cause } else { format!("{cause} (last error: {error})") }
 }

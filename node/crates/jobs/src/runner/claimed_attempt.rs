@@ -29,6 +29,7 @@ use crate::{
     delivery::{
         engine::{AttemptHost, Deliverable, DeliveryError, DeliveryInfo, DeliveryOverrides},
         outcome::Outcome,
+        permits::{TxPermit, TxPermits},
         retries::{self, DeliveryOutcome},
         saved_call::CallResult,
     },
@@ -39,6 +40,8 @@ use crate::{
 const STORE_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long the result of a job waits for others, if its receiver has already committed it.
 const APPLIED_LINGER: Duration = Duration::from_millis(20);
+/// How long a job that has been claimed ahead waits for its permit, before any node can claim it again.
+const MAX_PERMIT_WAIT: Duration = Duration::from_secs(2);
 /// Delay before a job that didn't reach its method can be claimed again.
 pub(crate) const POSTPONE_DELAY: Duration = Duration::from_millis(500);
 
@@ -46,6 +49,9 @@ pub(crate) const POSTPONE_DELAY: Duration = Duration::from_millis(500);
 #[async_trait::async_trait]
 pub(crate) trait JobExecutor: AttemptHost {
     fn may_claim(&self, queue: &QueueState) -> bool;
+
+    /// Returns the permits of the pool that the jobs take their `Tx` from, if they take one.
+    fn permits(&self) -> Option<&Arc<TxPermits>>;
 
     fn spawn(&self, attempt: BoxFuture<'static, ()>);
 
@@ -84,6 +90,7 @@ pub(crate) struct ClaimedAttempt {
     row: JobRow,
     delivery: DeliveryId,
     output: Arc<AttemptOutput>,
+    permit: Option<Arc<TxPermit>>,
     is_executing: bool,
     /// The result of the execution if it has ended the job, or else the method's response if there was one.
     result: Result<CallResult, Option<Status>>,
@@ -98,6 +105,7 @@ impl ClaimedAttempt {
         queue: &Arc<QueueState>,
         executor: &Arc<dyn JobExecutor>,
         row: JobRow,
+        permit: Option<TxPermit>,
     ) -> Self {
         let output = Arc::new(AttemptOutput::new(&row));
         runner.claims.lock().attempts.insert((row.job.id.clone(), row.claim), Arc::clone(&output));
@@ -121,6 +129,7 @@ impl ClaimedAttempt {
             queue: Arc::clone(queue),
             executor: Arc::clone(executor),
             row,
+            permit: permit.map(|permit| permit.assign(&delivery)),
             delivery,
             output,
             is_executing: true,
@@ -152,6 +161,9 @@ impl ClaimedAttempt {
         let runner = Arc::clone(&self.runner);
         if Transition::new(&runner, &self.row).is_over() {
             return Some(Transition::new(&runner, &self.row).end());
+        }
+        if !self.wait_for_permit().await {
+            return Some(Transition::new(&runner, &self.row).release(Duration::ZERO));
         }
         let executor = Arc::clone(&self.executor);
         let output = Arc::clone(&self.output);
@@ -202,7 +214,19 @@ impl ClaimedAttempt {
         })
     }
 
+    /// Returns `false` if the job needs a permit and doesn't get it soon. The attempt's timeout only starts afterwards.
+    async fn wait_for_permit(&self) -> bool {
+        let Some(permit) = &self.permit else { return true };
+        tokio::select! {
+            biased;
+            () = permit.granted() => true,
+            () = sleep(MAX_PERMIT_WAIT) => false,
+            () = self.executor.draining() => false,
+        }
+    }
+
     fn stop_executing(&mut self) {
+        self.permit = None;
         if !std::mem::take(&mut self.is_executing) {
             return;
         }

@@ -15,6 +15,7 @@ use super::{
 };
 use crate::delivery::{
     engine::{AttemptHost, DeliveryOverrides},
+    permits::TxPermits,
     saved_call::{CallResult, SavedCall, request_headers},
 };
 
@@ -23,12 +24,15 @@ pub(crate) struct MethodExecutor {
     runner: Arc<JobRunner>,
     supervisor: Arc<Supervisor>,
     method: String,
+    permits: Option<Arc<TxPermits>>,
 }
 
 impl MethodExecutor {
     pub(crate) fn new(runner: &Arc<JobRunner>, queue: &QueueState) -> Self {
         let supervisor = Arc::clone(runner.supervisor_of(&queue.name));
-        Self { runner: Arc::clone(runner), supervisor, method: queue.name.clone() }
+        let takes_tx = runner.routes.sql_methods.contains(&queue.name);
+        let permits = if takes_tx { runner.permits.get(&queue.module).cloned() } else { None };
+        Self { runner: Arc::clone(runner), supervisor, method: queue.name.clone(), permits }
     }
 
     /// Returns the call to make. A reply goes to the service's fallback method if its own method is missing.
@@ -69,6 +73,10 @@ impl JobExecutor for MethodExecutor {
         let runner = &self.runner;
         let is_host = runner.hosts(queue).is_some_and(|hosts| hosts.is_empty() || hosts.contains(runner.me()));
         is_host && self.serves() && runner.has_method(&self.method)
+    }
+
+    fn permits(&self) -> Option<&Arc<TxPermits>> {
+        self.permits.as_ref()
     }
 
     fn spawn(&self, attempt: BoxFuture<'static, ()>) {

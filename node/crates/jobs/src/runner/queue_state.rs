@@ -1,6 +1,9 @@
 //! A node's state for one queue, which its worker, its attempts and the poller share.
 
-use std::{sync::OnceLock, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use outpost_proto::{
     delivery::JobState,
@@ -11,9 +14,12 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 
 use super::sql_window::SqlWindow;
+use crate::delivery::permits::TxPermits;
 
 /// How long a node refuses jobs after it has last heard that their backlog is full. The reporter repeats that at each poll.
 const LIMIT_EXPIRY: Duration = Duration::from_secs(60);
+/// How long a worker waits for a permit before that is reported.
+const REPORTED_WAIT: Duration = Duration::from_secs(1);
 /// Start of the ID of a cron job, which is also the name of its queue.
 pub(crate) const CRON_PREFIX: &str = "cron:";
 /// Start of the ID of a job that delivers a reply.
@@ -61,6 +67,8 @@ pub(crate) struct QueueStats {
     /// Whether an attempt has failed to reach its method since the worker's last claim.
     pub(crate) is_refused: bool,
     pub(crate) sql_window: SqlWindow,
+    /// The permits that the worker is waiting for, and since when.
+    pub(crate) waiting_for: Option<(Arc<TxPermits>, Instant)>,
     pub(crate) delivered: u64,
     pub(crate) interrupted: u64,
     /// Whether jobs have changed in the store since they were counted.
@@ -128,6 +136,18 @@ impl QueueState {
 
     pub(crate) fn set_at_limit(&self, is_at_limit: bool) {
         self.stats.lock().at_limit_at = is_at_limit.then(Instant::now);
+    }
+
+    pub(crate) fn set_waiting_for(&self, permits: Option<&Arc<TxPermits>>) {
+        let mut stats = self.stats.lock();
+        let since = stats.waiting_for.as_ref().map_or_else(Instant::now, |(_, since)| *since);
+        stats.waiting_for = permits.map(|permits| (Arc::clone(permits), since));
+    }
+
+    /// Names the method that holds the connections, if the worker has been waiting for one for some time.
+    pub(crate) fn connection_shortage(&self) -> Option<String> {
+        let (permits, since) = self.stats.lock().waiting_for.clone()?;
+        if since.elapsed() >= REPORTED_WAIT { permits.describe_use() } else { None }
     }
 
     /// Makes the worker look for jobs.

@@ -1,7 +1,7 @@
 //! Decides how many jobs a node claims if their method takes a `Tx`. This module performs no I/O.
 //!
 //! Only a few of them have a connection at a time. Claiming more saves statements, but those jobs wait where no other node
-//! can take them, and time out if the wait is long. So a node only claims ahead as many as it has just finished.
+//! can take them. So a node only claims ahead as many as it has just finished.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -24,11 +24,10 @@ impl SqlWindow {
         self.0.push_back(now);
     }
 
-    /// Returns the number of jobs to claim while `busy` ones are running or waiting for one of `connections`.
-    pub(crate) fn room(&self, busy: u32, connections: u32, now: Instant) -> u32 {
+    /// Returns the number of jobs to claim without a permit, while `busy` ones are running or waiting for theirs.
+    pub(crate) fn ahead(&self, busy: u32, now: Instant) -> u32 {
         let recent = self.0.iter().filter(|&&at| now - at < RECENT).count() as u32;
-        let ahead = if busy < recent { recent } else { 0 };
-        ahead.max(connections.saturating_sub(busy))
+        if busy < recent { recent } else { 0 }
     }
 }
 
@@ -40,12 +39,11 @@ mod tests {
     fn only_a_queue_that_is_making_progress_claims_more_than_it_can_start() {
         let mut window = SqlWindow::default();
         let now = Instant::now();
-        assert_eq!([0, 4, 5].map(|busy| window.room(busy, 5, now)), [5, 1, 0]);
+        assert_eq!(window.ahead(0, now), 0);
         for _ in 0..1000 {
             window.record_finish(now);
         }
-        assert_eq!([0, 63, 64].map(|busy| window.room(busy, 5, now)), [64, 64, 0]);
-        assert_eq!(window.room(100, 250, now), 150);
-        assert_eq!(window.room(4, 5, now + RECENT), 1);
+        assert_eq!([0, 63, 64].map(|busy| window.ahead(busy, now)), [64, 64, 0]);
+        assert_eq!(window.ahead(4, now + RECENT), 0);
     }
 }

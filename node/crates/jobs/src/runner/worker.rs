@@ -16,7 +16,7 @@ use super::{
     planner::{self, Capacity},
     queue_state::QueueState,
 };
-use crate::queue_options::QueueOptions;
+use crate::{delivery::permits::TxPermit, queue_options::QueueOptions};
 
 /// Number of attempts with one key that a node runs at a time, unless their queue has a concurrency limit.
 const ATTEMPTS_PER_KEY: u32 = 256;
@@ -39,26 +39,38 @@ struct Worker {
     batch: u32,
     /// The key whose turn is next.
     next_key: Vec<u8>,
+    /// The place in line for the next job's connection, so that the job stays unclaimed while it waits.
+    permit: Option<TxPermit>,
 }
 
 /// Runs a queue's jobs whenever the executor is willing to. Never returns.
 pub(crate) async fn run(runner: Arc<JobRunner>, queue: Arc<QueueState>, executor: Arc<dyn JobExecutor>) {
     let mut wakes = queue.wakes();
-    let mut worker = Worker { runner, queue, executor, batch: MIN_BATCH, next_key: Vec::new() };
+    let mut worker = Worker { runner, queue, executor, batch: MIN_BATCH, next_key: Vec::new(), permit: None };
     loop {
         let wake = *wakes.borrow_and_update();
         let may_claim = worker.may_claim();
         let mut next = None;
         if may_claim {
             next = worker.claim().await;
+        } else {
+            worker.permit = None;
         }
+        worker.queue.set_waiting_for(worker.permit.as_ref().and(worker.executor.permits()));
         worker.queue.progress.send_replace((wake, next));
         let clock = &worker.runner.clock;
         tokio::select! {
             _ = wakes.changed() => {}
             Some(()) = OptionFuture::from(next.map(|next| clock.reaches(next))) => {}
+            Some(()) = OptionFuture::from(worker.permit.as_ref().map(TxPermit::granted)) => {}
             () = worker.may_claim_changes(may_claim) => {}
         }
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.queue.set_waiting_for(None);
     }
 }
 
@@ -94,22 +106,25 @@ impl Worker {
         }
     }
 
-    /// Returns the number of further jobs that the node has room for. If that is 0, the next attempt to end wakes us.
-    fn room(&self) -> u32 {
+    /// Returns the number of further jobs that the node has room for. If that is 0, a permit or the end of an attempt wakes us.
+    fn room(&mut self) -> u32 {
         let options = self.runner.options(&self.queue.name);
+        let limit = match options.and_then(|it| it.limits.concurrency) {
+            Some(limit) => limit,
+            None if self.executor.permits().is_some() => u32::MAX,
+            None if options.is_some_and(|it| it.key.is_some()) => ATTEMPTS_PER_QUEUE,
+            None => ATTEMPTS_PER_KEY,
+        };
         let mut stats = self.queue.stats.lock();
         let busy = stats.executing.max(stats.claimed.saturating_sub(MAX_UNSAVED));
-        let concurrency = options.and_then(|it| it.limits.concurrency);
-        let room = if self.runner.routes.sql_methods.contains(&self.queue.name) {
-            let room = stats.sql_window.room(busy, self.runner.sql_connections, Instant::now());
-            room.min(concurrency.unwrap_or(u32::MAX).saturating_sub(busy))
-        } else if let Some(limit) = concurrency {
-            limit.saturating_sub(busy)
-        } else if options.is_some_and(|it| it.key.is_some()) {
-            ATTEMPTS_PER_QUEUE.saturating_sub(busy)
-        } else {
-            ATTEMPTS_PER_KEY.saturating_sub(busy)
-        };
+        let mut room = limit.saturating_sub(busy);
+        if room == 0 {
+            self.permit = None;
+        } else if let Some(permits) = self.executor.permits() {
+            let permit = self.permit.get_or_insert_with(|| permits.request(&self.queue.name));
+            let can_start = if permit.is_granted() { 1 + permits.free() } else { 0 };
+            room = room.min(can_start.max(stats.sql_window.ahead(busy, Instant::now())));
+        }
         stats.is_full = room == 0;
         room
     }
@@ -117,6 +132,7 @@ impl Worker {
     /// Claims and starts one batch of jobs. Returns the time at which to continue unless something wakes us earlier.
     async fn claim(&mut self) -> Option<Timestamp> {
         if std::mem::take(&mut self.queue.stats.lock().is_refused) {
+            self.permit = None;
             self.batch = MIN_BATCH;
             sleep(REFUSED_DELAY).await;
         }
@@ -124,6 +140,8 @@ impl Worker {
         if count == 0 {
             return None;
         }
+        let mut first_permit = self.permit.take();
+        self.queue.set_waiting_for(None);
         let runner = Arc::clone(&self.runner);
         // A stopping node waits for the claim, so that the jobs are released rather than abandoned.
         let _token = runner.policy.running.token();
@@ -152,7 +170,8 @@ impl Worker {
         let has_more = jobs.len() as u32 == count;
         self.batch = if has_more { MAX_BATCH.min(self.batch * 2) } else { MIN_BATCH };
         for job in jobs {
-            let attempt = ClaimedAttempt::new(&runner, &self.queue, &self.executor, job);
+            let permit = first_permit.take().or_else(|| Some(self.executor.permits()?.request(&name)));
+            let attempt = ClaimedAttempt::new(&runner, &self.queue, &self.executor, job, permit);
             self.executor.spawn(attempt.run().boxed());
         }
         if has_more {
