@@ -4,6 +4,7 @@ use futures_util::FutureExt as _;
 use outpost::{Handle as _, JobQueue, Module, Tx};
 use outpost_testkit::{Setup, until};
 use outpost_tests::{
+    admin::wait_for_method,
     cluster::nodes,
     orders::{self, EffectsCall, Senders},
     postgres::Postgres,
@@ -169,8 +170,7 @@ async fn timed_out_commit_still_counts_toward_the_connections_of_jobs() {
         .await;
     let _lock = session(&shop.database, "SELECT pg_advisory_lock(1)").await;
     scripts.enqueue(ScriptsCall::run_in_tx("SELECT".to_owned(), 1)).await.unwrap();
-    let is_postponed = "SELECT count(*) FROM outpost_jobs WHERE position('using their half' IN history) > 0";
-    wait_for_rows(&shop.database, is_postponed, &["1"]).await;
+    wait_for_method(&shop.cluster, "scripts", "/Scripts/run_in_tx", |it| it.error.contains("holds 1 of the 1")).await;
     let blocked =
         "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory'";
     assert_eq!(shop.database.sql(blocked).await, ["1"]);

@@ -1,7 +1,7 @@
 //! Counts the unfinished jobs of the queues that this node reports.
 //!
 //! **Invariant (INV-36):** a queue is only counted by one node, and only after it has changed. That reads a sample of each
-//! group of jobs. The rest of a larger group is counted separately, and the less often the longer that takes.
+//! group of jobs. The rest of a larger group is counted separately, and the less often the larger it is.
 
 use std::{collections::BTreeMap, mem, time::Duration};
 
@@ -20,10 +20,10 @@ use super::{
 
 /// Number of a group's jobs that are read after every change.
 const SAMPLE: u64 = 1000;
-/// Interval between full counts of jobs that are due, as a multiple of the time that one takes.
-const URGENT_PAUSE: u32 = 20;
-/// The same for jobs that are only waiting.
-const RELAXED_PAUSE: u32 = 1000;
+/// Minimum interval between full counts, as a multiple of the time that one takes.
+const MIN_PAUSE: u32 = 20;
+/// Interval between full counts of jobs that are only waiting, for each of those jobs.
+const PAUSE_PER_JOB: Duration = Duration::from_micros(500);
 /// How long polls can fail before that is reported. An unreachable store is reported as such within this time.
 const FAILURE_GRACE: Duration = Duration::from_secs(10);
 
@@ -60,8 +60,13 @@ struct FullCount {
 
 impl FullCount {
     fn needs_refresh(&self, is_urgent: bool, now: Instant) -> bool {
-        let pause = if is_urgent || self.result.is_err() { URGENT_PAUSE } else { RELAXED_PAUSE };
-        (self.is_outdated || self.result.is_err()) && now - self.ended_at >= self.cost * pause
+        let mut pause = self.cost * MIN_PAUSE;
+        match &self.result {
+            Ok(_) if !self.is_outdated => return false,
+            Ok(summary) if !is_urgent => pause = pause.max(PAUSE_PER_JOB.mul_f64(summary.jobs as f64)),
+            _ => {}
+        }
+        now - self.ended_at >= pause
     }
 }
 
@@ -181,12 +186,14 @@ mod tests {
         let summary = GroupSummary { jobs: 1_000_000, since: Timestamp::MAX, error: String::new() };
         let mut full = FullCount { result: Ok(summary), ended_at, cost: Duration::from_secs(1), is_outdated: false };
         let refreshes = |full: &FullCount, is_urgent| {
-            [19, 20, 999, 1000].map(|seconds| full.needs_refresh(is_urgent, ended_at + Duration::from_secs(seconds)))
+            [19, 20, 499, 501].map(|seconds| full.needs_refresh(is_urgent, ended_at + Duration::from_secs(seconds)))
         };
         assert_eq!(refreshes(&full, true), [false; 4]);
         full.is_outdated = true;
         assert_eq!(refreshes(&full, true), [false, true, true, true]);
         assert_eq!(refreshes(&full, false), [false, false, false, true]);
+        full.result = Ok(GroupSummary { jobs: 3000, since: Timestamp::MAX, error: String::new() });
+        assert_eq!(refreshes(&full, false), [false, true, true, true]);
         full.is_outdated = false;
         full.result = Err(StoreError::Stale);
         assert_eq!(refreshes(&full, false), [false, true, true, true]);
