@@ -390,11 +390,20 @@ async fn policy_refusals_are_counted_also_in_audit_mode() {
 async fn metrics_show_leader_and_live_nodes() {
     let mut cluster =
         nodes(3).initial_nodes(3).set("metrics.listen", "127.0.0.1:0").start(|| app(ScriptedService::default())).await;
-    let view = cluster.view_at("n1").await;
+    // The leader can still change just after the start, so each try reads the view again.
+    let gone = outpost_testkit::until("the metrics to show the leader", async || {
+        let leader = cluster.view_at("n1").await.leader;
+        let mut shown = Vec::new();
+        for name in cluster.node_names() {
+            if scrape(cluster.node(&name)).await.sum("outpost_placement_leader", &[]) == 1.0 {
+                shown.push(name);
+            }
+        }
+        if shown == [leader.as_str()] { Ok(leader) } else { Err(format!("{shown:?} instead of {leader}")) }
+    })
+    .await;
     for name in cluster.node_names() {
         let node = cluster.node(&name);
-        let leads = f64::from(u8::from(name == view.leader));
-        until(node, "outpost_placement_leader", &[], |leader| leader == leads).await;
         until(node, "outpost_lease_held", &[], |held| held == 1.0).await;
         until(node, "outpost_cluster_nodes", &[("state", "ready")], |ready| ready == 3.0).await;
         until(node, "outpost_cluster_modules", &[("state", "serving")], |serving| serving == 2.0).await;
@@ -402,7 +411,6 @@ async fn metrics_show_leader_and_live_nodes() {
         assert_eq!(page.sum("outpost_placement_has_leader", &[]), 1.0);
         assert!(page.sum("outpost_placement_applied_index", &[]) > 0.0);
     }
-    let gone = view.leader.clone();
     cluster.kill(&gone);
     let left = cluster.node_names();
     for name in &left {
