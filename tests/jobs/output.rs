@@ -218,8 +218,7 @@ async fn followers_of_a_job_share_their_reads_on_postgres() {
     /// Long enough for every follower to poll.
     const WINDOW: Duration = Duration::from_secs(3);
     let server = Postgres::with("fsync = off\nlog_statement = all").await;
-    let count_reads =
-        async || server.sql("SELECT pg_read_file('../log')").await[0].matches("outpost_collection_rows").count();
+    let count_reads = async || server.sql("SELECT pg_read_file('../log')").await[0].matches("outpost_read").count();
     let chat = Chat::launch(nodes(1).set("store.url", &server.url())).await;
     let job = chat.front().start(Prompt { interval_ms: 60_000, ..ENDLESS }).await.unwrap();
     chat.wait_for_running(1).await;
