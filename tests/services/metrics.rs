@@ -404,6 +404,8 @@ async fn metrics_show_leader_and_live_nodes() {
     .await;
     for name in cluster.node_names() {
         let node = cluster.node(&name);
+        let leads = f64::from(u8::from(name == gone));
+        until(node, "outpost_placement_leader", &[], |leader| leader == leads).await;
         until(node, "outpost_lease_held", &[], |held| held == 1.0).await;
         until(node, "outpost_cluster_nodes", &[("state", "ready")], |ready| ready == 3.0).await;
         until(node, "outpost_cluster_modules", &[("state", "serving")], |serving| serving == 2.0).await;

@@ -132,9 +132,10 @@ async fn method_whose_jobs_are_stuck_leaves_connections_for_other_methods_and_cr
     let run = RunJobRequest { module: "nightly".to_owned(), name: "nightly".to_owned(), author: "tester".to_owned() };
     cluster.any_admin().run_job(run).await.unwrap();
     wait_for_rows(&database, "SELECT kind, count(*) FROM effects GROUP BY 1 ORDER BY 1", &["cron|1", "job|20"]).await;
-    let held =
-        wait_for_method(&cluster, "effects", "/Effects/held", |it| it.error.contains("`Effects/held` holds")).await;
-    assert_eq!((held.pending, held.running), (10, 5));
+    wait_for_method(&cluster, "effects", "/Effects/held", |it| {
+        (it.pending, it.running) == (10, 5) && it.error.contains("`Effects/held` holds 5")
+    })
+    .await;
 }
 
 #[tokio::test]
