@@ -1,7 +1,7 @@
 //! Counts the unfinished jobs of the queues that this node reports.
 //!
-//! **Invariant (INV-36):** a queue is only counted by one node, and only after it has changed. That reads a sample of each
-//! group of jobs. The rest of a larger group is counted separately, and the less often the larger it is.
+//! **Invariant (INV-36):** only one node counts a queue, and only if it has changed or has active jobs. The node reads a
+//! sample of each group of jobs. It counts a larger group in full, but the less often the larger that is.
 
 use std::{collections::BTreeMap, mem, time::Duration};
 
@@ -41,7 +41,7 @@ pub(crate) struct Counter {
     failing_since: Option<Instant>,
 }
 
-/// What the last count of a queue was based on.
+/// The groups and the full counts that the counter used when it last counted a queue.
 #[derive(Debug, Default)]
 struct Tally {
     groups: Vec<JobGroup>,

@@ -15,7 +15,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between polls while nothing happens.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What a poll has found out.
+/// The result of a poll, from which the poller decides when to poll again.
 pub(crate) struct Poll {
     /// Whether a job is running, or the poll has to be repeated.
     is_busy: bool,
